@@ -69,7 +69,10 @@ fn keeps_running(settings: &Settings, kind: FailureKind) -> bool {
 }
 
 /// Returns an error once the storage has failed and the process should exit.
-pub(super) async fn wait_for_exit(member: Member, settings: CurrentSettings) -> Result<(), FatalError> {
+pub(super) async fn wait_for_exit(
+    member: Member,
+    settings: CurrentSettings,
+) -> Result<(), FatalError> {
     let started_at = Instant::now();
     let StorageFailure { kind, problem, fix } = member.health().wait_for_storage_failure().await;
     let settings = settings.get();

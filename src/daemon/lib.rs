@@ -189,7 +189,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
 
     let mut tasks = spawn_monitors(&member, settings, &executor, missing_addresses);
     if let Some(founding) = founding {
- let tls_dir = board::tls_dir(&settings.data_dir);
+        let tls_dir = board::tls_dir(&settings.data_dir);
         tasks
             .push(executor.spawn(finish_founding(member.clone(), founding, tls_dir).boxed_local()));
     }
@@ -253,7 +253,8 @@ fn open_member(
     let peer_options = options::peer_options(tls, &opened);
     let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;
 
-    let outcome = StartupOutcome { peers: Some(peers), peer_addresses, founding, warnings, has_other_url };
+    let outcome =
+        StartupOutcome { peers: Some(peers), peer_addresses, founding, warnings, has_other_url };
     Ok((opened, outcome))
 }
 

@@ -137,7 +137,16 @@ impl Listeners {
         }
 
         // Dropping a task cancels it.
-        drop((watchdog, announcement, http.https, wear, polls, voltage, storage, components.alerts));
+        drop((
+            watchdog,
+            announcement,
+            http.https,
+            wear,
+            polls,
+            voltage,
+            storage,
+            components.alerts,
+        ));
         shutdown.stop_devices(&mut components.devices, &components.settings.get()).await;
         if cause == Cause::FatalError {
             return;

@@ -43,8 +43,8 @@ impl Engine {
         let mut state =
             EngineState::new(replica, &store, member_table, leases, &identity, &options);
         if let Some(failure) = opened.failure {
- state.halt(failure);
- } else if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
+            state.halt(failure);
+        } else if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
             state.stop_serving();
             state.outbox.events.push_back(EngineEvent::StoreDamaged);
         }

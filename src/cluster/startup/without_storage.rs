@@ -35,7 +35,10 @@ type Access = (StoreOutline, Vec<TokenRow>);
 
 /// Locks the data directory, and returns a member that starts halted. Fails if the directory does
 /// not show which member this is. Blocks.
-pub fn open_without_storage(options: Options, failure: StorageFailure) -> Result<OpenedMember, OpenError> {
+pub fn open_without_storage(
+    options: Options,
+    failure: StorageFailure,
+) -> Result<OpenedMember, OpenError> {
     let identity = find_identity(&options.data_dir)?;
     let dir = DataDir::lock_existing(&options.data_dir)?;
     let access = SavedAccess::load(dir.path(), &identity);
@@ -49,7 +52,11 @@ pub fn open_without_storage(options: Options, failure: StorageFailure) -> Result
     let backend = Arc::new(Lmdb::closed(&dir.db()));
     let store = Store::damaged(backend.clone(), options.storage.store, outline);
     Ok(OpenedMember {
-        replica: Replica::new(replica_options(&options, identity.member), boot, fastrand::Rng::new()),
+        replica: Replica::new(
+            replica_options(&options, identity.member),
+            boot,
+            fastrand::Rng::new(),
+        ),
         leases: Leases::new(options.limits.lease, &store)?,
         repairs: Arc::new(RepairLog::load(dir.path(), identity.incarnation)),
         wal: Box::new(|_, _, _| {}),

@@ -18,8 +18,12 @@ impl StoreThread {
         while self.mailbox.receive(&mut jobs, None) {
             for job in jobs.drain(..) {
                 match job {
-                    StoreJob::Query(query) | StoreJob::Scan(query) => self.queries.waiting.push(query),
-                    StoreJob::Defragment(reply) => self.defragment.add(reply, self.store.compacted()),
+                    StoreJob::Query(query) | StoreJob::Scan(query) => {
+                        self.queries.waiting.push(query)
+                    }
+                    StoreJob::Defragment(reply) => {
+                        self.defragment.add(reply, self.store.compacted())
+                    }
                     _ => {}
                 }
             }

@@ -352,7 +352,9 @@ impl StoreThread {
         loop {
             self.progress.record_progress();
             self.run_ordered_jobs();
- if self.failed { return; }
+            if self.failed {
+                return;
+            }
             if self.access.save_at.is_some() {
                 self.save_access_due_by(Instant::now());
             }
