@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use solder_raft_store::store::Store;
 
 use super::checked_file::CheckedFile;
 
@@ -51,9 +52,9 @@ pub(crate) struct StoreDamage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Evidence {
-    /// A check or a read has failed.
+    /// A check or a read has failed, or the store keeps crashing. A check that passes refutes it.
+    #[serde(alias = "crashes")]
     Check,
-    Crashes,
     /// The data differs from the majority's. The majority may be wrong, so the file is kept.
     Comparison,
 }
@@ -113,6 +114,23 @@ impl RepairLog {
     pub(crate) fn on_store_repaired(&self) {
         self.update(|record| record.store = None);
         self.on_repaired("the database");
+    }
+
+    /// Ends the alarm about a store that has passed its check. That counts as a repair only if
+    /// the database has been replaced.
+    pub(crate) fn on_store_passed(&self, store: &Store) {
+        if !store.has_set_aside() || self.get().keeps_set_aside {
+            log::info!("the database passes its check, so this board uses it again");
+            return self.update(|record| record.store = None);
+        }
+
+        // After a salvage, the old file has the only copy of the history.
+        let is_alone = store.membership().members().count() == 1;
+        self.update(|record| {
+            let evidence = record.store.as_ref().map(|damage| damage.evidence);
+            record.keeps_set_aside = is_alone || evidence == Some(Evidence::Comparison);
+        });
+        self.on_store_repaired();
     }
 
     pub(crate) fn on_wal_repaired(&self) {

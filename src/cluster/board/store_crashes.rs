@@ -2,7 +2,7 @@
 //!
 //! The crash handler creates `db/crashes`, and the next start then checks the whole database before
 //! it uses it. The file's *size* is the count, so counting needs no disk space. A panic causes the
-//! check but does not count: a bug would hit every member, and condemn all their stores.
+//! check but does not count: a bug would hit every member, and stop all their stores.
 
 use std::cell::Cell;
 use std::ffi::CString;
@@ -15,8 +15,9 @@ use std::{fs, thread};
 use rustix::fs::{Mode, OFlags, SeekFrom, ftruncate, open, seek};
 use solder_base::system::if_exists;
 
-/// After this many crashes, a database counts as damaged even if it passes its check.
-const CRASHES_MAX: u64 = 3;
+/// After this many crashes, the board starts without its store, so that its devices run. It checks
+/// the database afterwards, and waits longer before that check after each further crash.
+const CRASHES_MAX: u32 = 3;
 
 static PATH: OnceLock<CString> = OnceLock::new();
 static IS_HUNG: AtomicBool = AtomicBool::new(false);
@@ -66,7 +67,16 @@ pub(crate) fn has_crashed(data_dir: &Path) -> bool {
 }
 
 pub(crate) fn keeps_crashing(data_dir: &Path) -> bool {
-    fs::metadata(path(data_dir)).is_ok_and(|file| file.len() >= CRASHES_MAX)
+    count(data_dir) >= CRASHES_MAX
+}
+
+/// The number of crashes since the board began to start without its store.
+pub(crate) fn crashed_rechecks(data_dir: &Path) -> u32 {
+    count(data_dir).saturating_sub(CRASHES_MAX)
+}
+
+fn count(data_dir: &Path) -> u32 {
+    fs::metadata(path(data_dir)).map_or(0, |file| file.len().try_into().unwrap_or(u32::MAX))
 }
 
 pub(crate) fn forget(data_dir: &Path) {

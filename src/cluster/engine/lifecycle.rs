@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use solder_base::signal::within;
 use solder_peer::Peers;
@@ -47,6 +47,11 @@ impl Engine {
         } else if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
             state.stop_serving();
             state.outbox.events.push_back(EngineEvent::StoreDamaged);
+
+            let recheck = &mut state.storage.repair.recheck;
+            recheck.attempts = store_crashes::crashed_rechecks(&options.data_dir);
+            recheck.on_damaged(Instant::now());
+            state.request_due_recheck(Instant::now());
         }
         load_stored_state(&mut state, tokens);
 

@@ -78,10 +78,7 @@ impl Health {
         let mut details = format!("Solder has repaired damage to {parts} on this board");
         if record.keeps_set_aside {
             let file = self.engine.db_dir().join("data.mdb.damaged");
-            details += &format!(
-                ". Data that differed from the majority's was set aside as {}",
-                file.display()
-            );
+            details += &format!(". The old database was set aside as {}", file.display());
         }
 
         Some(match record.repairs {
@@ -130,7 +127,13 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
 fn explain_repair(engine: &Engine) -> (String, String) {
     let salvage = salvage_advice(&engine.options().data_dir);
     if engine.is_alone() {
-        return ("No other board has a copy, so Solder leaves the files unchanged".into(), salvage);
+        let state = if engine.options().recovery.auto_repair {
+            "No other board has a copy. Solder keeps checking it, and repairs it only if no \
+             current data is lost"
+        } else {
+            REPAIR_IS_OFF
+        };
+        return (state.into(), format!("if this persists, {salvage}"));
     }
 
     let last_resort = format!("{RECOVER}. If no board has intact data, {salvage}");

@@ -3,9 +3,7 @@
 use std::fs;
 use std::sync::Arc;
 
-use solder_raft_store::store::{
-    Backend, CHECK_SLICE, CheckSource, Lmdb, Remains, Store, StoreError, StoreOutline,
-};
+use solder_raft_store::store::{Backend, Lmdb, Remains, Store, StoreError, StoreOutline};
 
 use super::founding::init_store;
 use crate::board::data_dir::DataDir;
@@ -43,14 +41,12 @@ pub(super) struct Opener<'a> {
 
 impl Opener<'_> {
     pub(super) fn open_database(&self) -> Result<Database, OpenError> {
+        if self.repairs.hidden_damage().is_some() {
+            return self.open_remains();
+        }
         if store_crashes::keeps_crashing(self.dir.path()) {
             let what = "Solder has crashed repeatedly while using it".to_owned();
-            self.repairs.on_store_damaged(what, Evidence::Crashes);
-            if self.repairs.save() {
-                store_crashes::forget(self.dir.path());
-            }
-        }
-        if self.repairs.hidden_damage().is_some() {
+            self.repairs.on_store_damaged(what, Evidence::Check);
             return self.open_remains();
         }
 
@@ -75,7 +71,10 @@ impl Opener<'_> {
 
     /// Opens the store, initializes it at the first start, and checks its cluster and content.
     pub(super) fn open_backend(&self, backend: Arc<dyn Backend>) -> Result<Database, OpenError> {
-        let mut store = Store::open(backend.clone(), self.options.storage.store)?;
+        let is_suspect =
+            self.repairs.get().store.is_some() || store_crashes::has_crashed(self.dir.path());
+        let open = if is_suspect { Store::open_checked } else { Store::open };
+        let mut store = open(backend.clone(), self.options.storage.store)?;
         if !store.is_initialised() {
             // Initializing it again would found a second cluster with the same IDs.
             if self.has_run() {
@@ -89,7 +88,7 @@ impl Opener<'_> {
             return Err(OpenError::ClusterMismatch { path: self.dir.db(), found, expected });
         }
 
-        self.check(&store)?;
+        check(&store)?;
         Ok(Database { backend, content: Content::Usable(Box::new(store)) })
     }
 
@@ -97,19 +96,6 @@ impl Opener<'_> {
     fn has_run(&self) -> bool {
         let has_wal = fs::read_dir(self.dir.wal()).is_ok_and(|mut files| files.next().is_some());
         has_wal || self.identity.starts.iter().next().is_some()
-    }
-
-    /// Checks all of a small or suspect store, and otherwise the parts that startup reads.
-    fn check(&self, store: &Store) -> Result<(), StoreError> {
-        if self.repairs.get().store.is_some() || store_crashes::has_crashed(self.dir.path()) {
-            let ticket = store.begin_check(CheckSource::Disk);
-            while !store.continue_check(ticket, CHECK_SLICE)? {}
-        } else if store.usage().used_bytes <= SMALL_STORE_BYTES {
-            store.check_now()?;
-        }
-
-        store.leases()?;
-        token_feed::read(store).map(drop)
     }
 
     /// Reads what is left without LMDB, which a damaged file can crash.
@@ -126,4 +112,14 @@ impl Opener<'_> {
         let backend = Arc::new(Lmdb::lock_only(&self.dir.db(), &self.options.storage.lmdb)?);
         Ok(Database { backend, content })
     }
+}
+
+/// Checks all of a small store, and otherwise the parts that startup reads.
+fn check(store: &Store) -> Result<(), StoreError> {
+    if !store.was_checked() && store.usage().used_bytes <= SMALL_STORE_BYTES {
+        store.check_now()?;
+    }
+
+    store.leases()?;
+    token_feed::read(store).map(drop)
 }

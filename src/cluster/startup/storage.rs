@@ -113,25 +113,12 @@ impl Opener<'_> {
 
     fn record_store<D: Disk>(&self, opened: &OpenedStorage<D>) {
         let store = &opened.store;
-        let Some(damage) = self.repairs.get().store else {
-            if opened.is_store_outdated {
-                let what = "it has gone back to a state from before the WAL begins".to_owned();
-                self.repairs.on_store_damaged(what, Evidence::Check);
-            }
-            return;
-        };
-        if store.is_damaged() || store.receive_mark().is_some() {
-            return;
-        }
-
-        log::info!("the database was damaged, but passes its check now");
-        let is_copy = store.has_set_aside() && !self.repairs.get().keeps_set_aside;
-        if is_copy {
-            self.repairs
-                .update(|record| record.keeps_set_aside = damage.evidence == Evidence::Comparison);
-            self.repairs.on_store_repaired();
-        } else {
-            self.repairs.update(|record| record.store = None);
+        let was_damaged = self.repairs.get().store.is_some();
+        if !was_damaged && opened.is_store_outdated {
+            let what = "it has gone back to a state from before the WAL begins".to_owned();
+            self.repairs.on_store_damaged(what, Evidence::Check);
+        } else if was_damaged && !store.is_damaged() && store.receive_mark().is_none() {
+            self.repairs.on_store_passed(store);
         }
     }
 

@@ -14,12 +14,15 @@
 //! A few *bulk writes* would take the pending changes from 1/2 to the limit. So they make the flush
 //! urgent at 1/2 already, and the engine holds them back before they reach 3/4.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use solder_base::types::{Entry, Index, Payload};
-use solder_raft_store::store::{DefragmentReport, Defragmented, FlushReport, Store, StoreError};
+use solder_raft_store::store::{
+    DefragmentReport, Defragmented, FlushReport, RecheckJob, Store, StoreError,
+};
 
 use super::flush_thread::{FlushTask, PAUSE_MAX};
 use super::mailbox::Mailbox;
@@ -211,7 +214,7 @@ impl FlushScheduler {
         self.back_off = (self.back_off * 2).min(BACK_OFF_MAX);
     }
 
-    /// Returns whether a flush or a defragmentation is running.
+    /// Returns whether a flush, a defragmentation or a recheck is running.
     pub(super) fn is_running(&self) -> bool {
         self.running_since.is_some()
     }
@@ -286,6 +289,15 @@ impl FlushScheduler {
     ) -> Result<Defragmented, StoreError> {
         self.running_since = None;
         store.finish_defragment(result)
+    }
+
+    pub(super) fn start_recheck(&mut self, job: RecheckJob, wal_dir: PathBuf) {
+        self.running_since = Some(Instant::now());
+        self.mailbox.send(FlushTask::Recheck { job: Box::new(job), wal_dir });
+    }
+
+    pub(super) fn recheck_done(&mut self) {
+        self.running_since = None;
     }
 
     pub(super) fn save_access(&self, file: Arc<CheckedFile>) {

@@ -1,8 +1,9 @@
 //! Writes applied changes to the database, so that a slow SD card does not block the store thread.
-//! This thread also runs defragmentation. It runs one task at a time.
+//! This thread also runs defragmentation and rechecks. It runs one task at a time.
 //!
 //! `flush_scheduler` decides when to flush, and retries on a full disk.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -10,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use solder_base::system;
 use solder_base::types::pause_point;
-use solder_raft_store::store::{Backend, DefragmentJob, FlushJob};
+use solder_raft_store::snapshot::entries_after;
+use solder_raft_store::store::{Backend, DefragmentJob, FlushJob, RecheckJob};
 
 use super::mailbox::Mailbox;
 use super::saved_access;
@@ -36,6 +38,10 @@ pub(crate) enum FlushTask {
         is_urgent: Arc<AtomicBool>,
     },
     Defragment(DefragmentJob),
+    Recheck {
+        job: Box<RecheckJob>,
+        wal_dir: PathBuf,
+    },
     SaveAccess(Arc<CheckedFile>),
 }
 
@@ -56,6 +62,9 @@ pub(crate) fn run(
                     run_flush(*job, backend, &is_urgent, timer)
                 }
                 FlushTask::Defragment(job) => run_defragment(&job, backend, timer),
+                FlushTask::Recheck { job, wal_dir } => {
+                    StoreJob::RecheckDone(job.run(&|database| entries_after(&wal_dir, database)))
+                }
                 FlushTask::SaveAccess(file) => {
                     timer.start(STEP_BYTES);
                     saved_access::save(&file);

@@ -10,7 +10,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
-    AlarmKind, Bytes, EntryId, Index, LeaseId, NodeId, Outcome, ProposalId, Revision,
+    AlarmKind, Bytes, EntryId, Index, LeaseId, Membership, NodeId, Outcome, ProposalId, Revision,
 };
 use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::raft::WriteTicket;
@@ -56,7 +56,13 @@ pub(crate) enum ThreadReport {
     },
     /// The store has stopped applying entries. The `RepairLog` says why.
     StoreDamaged,
-    /// A verified copy has replaced the damaged store, and its state has been reported.
+    RecheckFailed,
+    /// A recheck has brought the store to the entry `at`. `StoreRepaired` follows.
+    StoreResumed {
+        at: EntryId,
+        membership: Membership,
+    },
+    /// The store is usable again, and its state has been reported.
     StoreRepaired {
         revision: Revision,
         compacted: Revision,

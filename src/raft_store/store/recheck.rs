@@ -88,7 +88,8 @@ impl RecheckJob {
         }
 
         // A disk that was readable for the salvage may have recovered from its read errors.
-        let result = self.salvage(lmdb, wal).map(|()| self.check(wal).unwrap_or(Rechecked::Salvaged));
+        let result =
+            self.salvage(lmdb, wal).map(|()| self.check(wal).unwrap_or(Rechecked::Salvaged));
         if !matches!(result, Ok(Rechecked::Salvaged)) {
             lmdb.discard_salvaged()?;
         }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use solder_base::types::{Error, Revision};
 use solder_raft_store::replica::DigestScope;
-use solder_raft_store::store::RevisionHash;
+use solder_raft_store::store::{CheckSource, RevisionHash};
 
 use super::range::SLICE_LIMITS;
 use crate::engine::Engine;
@@ -20,6 +20,12 @@ impl Engine {
         loop {
             let Compaction { entry, hash: applied_hash, revision } =
                 self.next_comparison.get().await;
+            if !self.has_others() {
+                // The store thread acts on any damage.
+                let _ = self.check_store(CheckSource::Cache).await;
+                continue;
+            }
+
             match self.hash_kv(revision).await {
                 Ok(RevisionHash { hash, revision, compact_revision: compacted }) => {
                     let subject = DigestScope::Keys { revision, compacted };

@@ -31,6 +31,7 @@ mod progress;
 mod publish;
 mod quota_conditions;
 mod quotas;
+mod recheck;
 mod repair;
 mod requests;
 mod role_reasons;
@@ -288,6 +289,7 @@ impl EngineState {
         let now = Instant::now();
 
         self.resume_delayed_repair(now);
+        self.request_due_recheck(now);
         self.step(Event::Tick);
         self.expire_deferred(now);
 

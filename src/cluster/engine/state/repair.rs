@@ -1,6 +1,7 @@
 //! The engine's part in the repair of a damaged store. From the detection until the copy is
 //! verified, the member rejects requests with `Error::NotReady`, so that clients try another
-//! member. Raft hands the leadership over, and asks for the copy.
+//! member. Raft hands the leadership over, and asks for the copy. A `recheck` may end the repair
+//! without a copy.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use solder_raft_store::autopilot::MembershipStep;
 use solder_raft_store::replica::Event;
 
 use super::EngineState;
+use super::recheck::RecheckSchedule;
 use crate::engine::EngineEvent;
 use crate::engine::checksums::Checksums;
 use crate::engine::revision_times::RevisionTimes;
@@ -29,6 +31,7 @@ pub(crate) struct RepairState {
     pub(crate) delayed_until: Option<Instant>,
     /// The number of finished checks of the WAL.
     pub(crate) wal_checks: u64,
+    pub(crate) recheck: RecheckSchedule,
     attempts: u32,
     attempted_at: Option<Instant>,
 }
@@ -64,11 +67,14 @@ impl EngineState {
         self.stop_serving();
         self.storage.transfers.abandon_incoming();
 
-        self.storage.repair.count_attempt(Instant::now());
+        let now = Instant::now();
+        self.storage.repair.count_attempt(now);
         if self.storage.repair.delayed_until.is_some() {
             self.replica.set_auto_repair(false);
         }
         self.step(Event::StoreDamaged);
+        self.storage.repair.recheck.on_damaged(now);
+        self.request_due_recheck(now);
         self.outbox.events.push_back(EngineEvent::StoreDamaged);
     }
 
@@ -80,7 +86,6 @@ impl EngineState {
     }
 
     pub(super) fn on_store_repaired(&mut self, revision: Revision, compacted: Revision) {
-        log::info!("repaired the database with a verified copy from the leader");
         self.storage.repair.since = None;
         self.storage.revision_times = RevisionTimes::default();
         self.watches.reset(revision, compacted);
@@ -100,7 +105,9 @@ impl EngineState {
 
     /// Autopilot's only step on a damaged leader. The only voter needs a successor.
     pub(super) fn promote_successor(&mut self, now: Instant) {
-        if self.voters() != [self.id()] || !self.options.recovery.auto_repair {
+        let needs_copy =
+            self.storage.repair.recheck.has_failed && self.options.recovery.auto_repair;
+        if self.voters() != [self.id()] || !needs_copy {
             return;
         }
 

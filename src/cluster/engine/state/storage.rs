@@ -141,6 +141,10 @@ impl EngineState {
             ThreadReport::StoreRepaired { revision, compacted } => {
                 self.on_store_repaired(revision, compacted)
             }
+            ThreadReport::RecheckFailed => self.storage.repair.recheck.on_failed(Instant::now()),
+            ThreadReport::StoreResumed { at, membership } => {
+                self.step(Event::StoreResumed { at, membership })
+            }
             ThreadReport::WalChecked => self.storage.repair.wal_checks += 1,
             ThreadReport::WalRetired(index) => {
                 self.outbox.to_store.push(StoreJob::FlushThrough(index));
@@ -257,10 +261,8 @@ impl EngineState {
         if let Some(rows) = report.tokens {
             self.update_access_rows(rows);
         }
-        // At each compaction, members compare checksums to detect diverged data.
-        if let Some(compaction) = report.compactions.pop()
-            && self.has_others()
-        {
+        // Each compaction checks the store, and members then compare their checksums.
+        if let Some(compaction) = report.compactions.pop() {
             self.alarms.next_comparison = Some(compaction);
         }
 

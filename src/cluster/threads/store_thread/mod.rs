@@ -18,6 +18,7 @@ mod apply;
 mod halted;
 mod maintenance;
 mod query_queue;
+mod recheck;
 mod repair;
 mod transfer;
 
@@ -30,11 +31,13 @@ use std::time::{Duration, Instant};
 use solder_base::types::{Entry, Error, Index, NodeId, Revision};
 use solder_raft_store::replica::TransferJob;
 use solder_raft_store::store::{
-    DefragmentReport, FlushReport, PinId, ReadError, Store, StoreError,
+    DefragmentReport, FlushReport, PinId, ReadError, RecheckError, RecheckScope, Rechecked, Store,
+    StoreError,
 };
 
 pub(crate) use self::apply::revision_to_pin;
 use self::query_queue::QueryQueue;
+use self::recheck::Rechecks;
 pub(crate) use self::repair::RepairStage;
 use super::defragment::{DefragmentReply, DefragmentRequests};
 use super::flush_scheduler::FlushScheduler;
@@ -82,6 +85,9 @@ pub(crate) enum StoreJob {
     FlushThrough(Index),
     /// The store differs from the majority's in the described way, and must be replaced.
     Diverged(String),
+    /// Checks a damaged store again. The response is `RecheckFailed` or `StoreResumed`.
+    Recheck(RecheckScope),
+    RecheckDone(Result<Rechecked, RecheckError>),
     /// The damaged database may be deleted if its replacement needs the space.
     FreeDamaged,
     /// The storage has failed, so the store must not be used any more.
@@ -129,6 +135,7 @@ pub(crate) struct StoreThread {
     tokens: TokenFeed,
     access: SavedAccess,
     repair: RepairStage,
+    rechecks: Rechecks,
     /// What was last reported to the engine.
     space: DatabaseSpace,
     /// Set while the disk is full: when to check for free space again.
@@ -206,6 +213,7 @@ impl StoreThread {
             tokens: TokenFeed::default(),
             access,
             repair,
+            rechecks: Rechecks::default(),
             space: DatabaseSpace::Available,
             space_check_at: None,
         }
@@ -333,6 +341,8 @@ impl StoreThread {
             StoreJob::FlushAll => self.flush.flush_all(),
             StoreJob::FlushThrough(index) => self.flush.flush_through(index),
             StoreJob::Diverged(what) => self.on_damaged(what, Evidence::Comparison),
+            StoreJob::Recheck(scope) => self.rechecks.requested = Some(scope),
+            StoreJob::RecheckDone(result) => self.recheck_done(result),
             StoreJob::FreeDamaged => {
                 if let Err(error) = self.free_damaged() {
                     log::warn!("cannot delete the damaged database: {error}");
@@ -351,6 +361,7 @@ impl StoreThread {
 
         loop {
             self.progress.record_progress();
+            self.start_recheck();
             self.run_ordered_jobs();
             if self.failed {
                 return;

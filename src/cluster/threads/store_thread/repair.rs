@@ -115,9 +115,7 @@ impl StoreThread {
 
     /// Ends the repair, after the transfer has verified the new database.
     pub(super) fn finish_repair(&mut self) -> Result<(), StoreError> {
-        // The new store may be at an earlier revision than the damaged store claimed.
-        self.watch_feed = WatchFeed::new(&self.store);
-        self.repair = RepairStage::Intact;
+        log::info!("repaired the database with a verified copy from the leader");
 
         let repairs = &self.options.repairs;
         let own_alarm = (self.options.origin, AlarmKind::Corrupt);
@@ -128,7 +126,14 @@ impl StoreThread {
         });
         self.discard_set_aside();
         repairs.on_store_repaired();
-        repairs.save();
+        self.serve_again()
+    }
+
+    pub(super) fn serve_again(&mut self) -> Result<(), StoreError> {
+        // The new store may be at an earlier revision than the damaged store claimed.
+        self.watch_feed = WatchFeed::new(&self.store);
+        self.repair = RepairStage::Intact;
+        self.options.repairs.save();
 
         let (revision, compacted) = (self.store.revision(), self.store.compacted());
         self.report_replaced()?;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::{Lmdb, VALUE_BYTES_MAX};
 use super::dir_lock::find_lock;
 use super::env::data_path;
 use super::error::io_error;
@@ -13,6 +12,7 @@ use super::page::{self, BRANCH, Fields, LARGE_VALUE, LEAF, Node, PAGE_HEADER_BYT
 use super::page_file::PageFile;
 use super::page_usage::PageUsage;
 use super::replace::set_aside_path;
+use super::{Lmdb, VALUE_BYTES_MAX};
 use crate::store::{FileLock, StoreError, Table};
 
 pub(in crate::store) struct DamagedFile {

@@ -73,7 +73,8 @@ fn salvaged_dir(dir: &Path) -> PathBuf {
 }
 
 pub(super) fn remove_salvaged(dir: &Path) -> Result<(), StoreError> {
-    if_exists(fs::remove_dir_all(salvaged_dir(dir))).map_err(|error| db_error(dir, error.into()))?;
+    if_exists(fs::remove_dir_all(salvaged_dir(dir)))
+        .map_err(|error| db_error(dir, error.into()))?;
     Ok(())
 }
 

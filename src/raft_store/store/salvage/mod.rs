@@ -15,10 +15,10 @@ use solder_base::types::{AuthState, Bytes, MemberRow, NodeId, USERS_ROW};
 
 pub use self::loss::Loss;
 pub(crate) use self::rebuild::Salvaged;
+use self::records::Choice;
 use super::integrity::{Digest, Seal};
 use super::lmdb::{DamagedFile, RootPage};
 use super::state::{AppliedState, Meta, STATE_ROW, StoreState};
-use self::records::Choice;
 use super::{Lmdb, StoreError, StoreOutline, Table, format};
 
 /// A damaged database, opened for reading. It holds the lock of its directory.
@@ -79,7 +79,11 @@ impl Remains {
         Remains::read_commit(file, root, seal)
     }
 
-    fn read_commit(file: DamagedFile, root: RootPage, mut seal: Seal) -> Result<Remains, StoreError> {
+    fn read_commit(
+        file: DamagedFile,
+        root: RootPage,
+        mut seal: Seal,
+    ) -> Result<Remains, StoreError> {
         let (rows, _) = read_rows(&file, &root, Table::Meta);
         let meta = Meta::decode(None, &|name| Ok(rows.get(name).cloned())).unwrap_or_default();
         if seal.is_obsolete(&meta) {

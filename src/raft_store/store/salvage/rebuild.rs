@@ -14,8 +14,8 @@ use solder_base::types::{
 use super::records::Choice;
 use super::{Condition, Loss, Remains, users_loss};
 use crate::store::{
-    Backend, Lease, Options, ReadError, ReceiveResult, RecordRef, RevRecord, Store,
-    StoreError, Table, TransferBase, TransferSlice, TransferTail, format, state,
+    Backend, Lease, Options, ReadError, ReceiveResult, RecordRef, RevRecord, Store, StoreError,
+    Table, TransferBase, TransferSlice, TransferTail, format, state,
 };
 
 const PLACEHOLDER: &[u8] = b"\xffsolder snapshot salvage: this value is omitted\xff";
