@@ -19,6 +19,7 @@ use async_io::Timer;
 use smol::{LocalExecutor, Task};
 use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
+use solder_raft_store::raft::HistoryReport;
 use solder_raft_store::replica::PeerMessage;
 
 use super::exchange::{ca_key, certificate, former_peer, lost_certificates};
@@ -223,12 +224,26 @@ impl Peers {
         raft.two_voters.set(two_voters);
         raft.is_rolled_back.set(is_rolled_back);
 
-        // Each writer compares the state with what it last sent.
         if must_notify_peers {
-            for peer in self.shared.peers.borrow().values() {
-                for connection in peer.connections() {
-                    connection.wake_writer.notify();
-                }
+            self.wake_writers();
+        }
+    }
+
+    /// Sets the history that precedes this board's next messages. A new conflict is sent
+    /// immediately, because no further message may follow.
+    pub fn set_history(&self, report: HistoryReport) {
+        let history = &self.shared.raft.history;
+        let previous = history.replace(report);
+        if previous.conflicts != history.borrow().conflicts {
+            self.wake_writers();
+        }
+    }
+
+    /// Makes each writer compare the Raft state with what it last sent.
+    fn wake_writers(&self) {
+        for peer in self.shared.peers.borrow().values() {
+            for connection in peer.connections() {
+                connection.wake_writer.notify();
             }
         }
     }

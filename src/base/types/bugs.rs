@@ -59,6 +59,12 @@ pub enum Bug {
     CommitUnmatched,
     /// raft: a member whose WAL is damaged votes before it has the lost entries again.
     RepairingMemberVotes,
+    /// raft: a member that has found a conflicting history continues anyway.
+    ServesAfterConflict,
+    /// raft: histories are compared only by the entries in Appends, so a transfer skips the check.
+    HistoryReportsIgnored,
+    /// raft: the only voter sends entries to its learners before it has committed them.
+    SoleVoterSendsEarly,
     /// device: commands and telemetry of all devices share one budget.
     SharedBudget,
     /// device: a wire that switches too often stops permanently, even while its output is on.

@@ -21,6 +21,7 @@ mod histogram;
 mod id;
 mod kv;
 pub mod limits;
+mod lineage;
 mod member;
 mod membership;
 pub mod notes;
@@ -47,6 +48,7 @@ pub use kv::{
     Compare, CompareResult, CompareValue, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder,
     SortTarget, TxnOp, TxnRequest,
 };
+pub use lineage::Lineage;
 pub use member::{MemberRow, RoleChange};
 pub use membership::{Membership, MembershipChange};
 pub use outcome::{DeleteOutcome, OpOutcome, Outcome, PutOutcome, RangeAt, TxnOutcome};

@@ -179,6 +179,7 @@ impl Engine {
         // Peers exchange this state in their handshakes, to detect a disk that has lost writes.
         let node = state.replica.node();
         peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
+        peers.set_history(node.history_report());
         peers.set_last_candidacy(node.last_candidacy());
         if let Some(start) = node.term_start() {
             peers.set_term_start(start);

@@ -282,12 +282,14 @@ impl MemberTable {
         let is_voter = membership.voters.contains(&id);
         let is_seeking_leader = leader.is_none() && self.hints.contains_key(&id);
         let keep_alive = is_voter && (membership.voters.contains(&me) || is_seeking_leader);
+        // Before the only voter leads, its learners must be able to reveal what its disk has lost.
+        let is_witness = leader.is_none() && membership.voters.iter().eq([&me]);
 
         MemberAddress {
             id,
             incarnation: self.rows.get(&id).map_or(0, |row| row.incarnation),
             urls: self.urls_to_dial(id, me),
-            keep_alive,
+            keep_alive: keep_alive || is_witness,
             key: self.latest_row(id).map(|row| row.key.clone()).unwrap_or_default(),
             is_voter,
             keep_bulk_alive: false,

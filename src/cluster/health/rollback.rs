@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
 use solder_base::types::notes::NO_LEADER;
-use solder_base::types::{EntryId, Index, NodeId, scaled_timeout};
+use solder_base::types::{EntryId, Index, scaled_timeout};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_raft_store::raft::Notice;
@@ -33,7 +33,6 @@ pub(super) struct RollbackLog {
     rolled_back_since: Option<Instant>,
     reminders: RateLimit,
     peer_rollbacks: RateLimit,
-    contradictions: RateLimit,
 }
 
 impl RollbackLog {
@@ -43,7 +42,6 @@ impl RollbackLog {
             rolled_back_since: None,
             reminders: RateLimit::every(REMINDER_INTERVAL),
             peer_rollbacks: RateLimit::default(),
-            contradictions: RateLimit::default(),
         }
     }
 
@@ -61,12 +59,6 @@ impl RollbackLog {
             Notice::PeerIsOld { peer, acknowledged } => {
                 self.log_peer_rollback(&engine.display_name(peer), acknowledged);
             }
-            Notice::SourceDiffers { source, entry } => {
-                self.log_source_conflict(&engine.display_name(source), entry);
-            }
-            Notice::Contradiction { leader, commit } => {
-                self.log_leader_conflict(engine, leader, commit);
-            }
             Notice::LeaderWasSilent { .. } => {}
         }
     }
@@ -76,32 +68,6 @@ impl RollbackLog {
         log::warn!(
             "the storage of {peer} was rolled back, and has lost acknowledged entries up to \
              {acknowledged}. Sending the entries again{suppressed}"
-        );
-    }
-
-    /// `source` is the member that relays entries to this learner.
-    fn log_source_conflict(&mut self, source: &str, entry: EntryId) {
-        let Some(suppressed) = self.contradictions.try_acquire(Instant::now()) else { return };
-        log::error!(
-            "{source} and this board have committed different entries at index {entry}, so the \
-             storage of a majority was rolled back. This board ignores entries from {source} and \
-             asks the leader instead. Compare the boards with `solder endpoint hashkv \
-             --cluster`{suppressed}"
-        );
-    }
-
-    fn log_leader_conflict(&mut self, engine: &Engine, leader: NodeId, commit: EntryId) {
-        let Some(suppressed) = self.contradictions.try_acquire(Instant::now()) else { return };
-
-        let leader = engine.display_name(leader);
-        log::error!(
-            "the leader {leader} contradicts this board's committed entry {commit}, so the \
-             storage of one of the two boards was rolled back. This board ignores entries from \
-             {leader}. If this board has the newest data, stop the other boards, run `sudo \
-             solder recover` here (without the service, start once with --force-new-cluster), \
-             and join the other boards again. Otherwise stop this board, empty its data \
-             directory, and {}{suppressed}",
-            engine.rejoin_advice()
         );
     }
 

@@ -9,12 +9,12 @@
 //! is open. This file tracks what was last sent, so that the session can send changes in a
 //! `Reminder` frame.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use solder_base::signal::Signal;
 use solder_base::types::ProcessStart;
-use solder_raft_store::raft::PeerMemory;
+use solder_raft_store::raft::{HistoryReport, PeerMemory};
 
 use crate::protocol::{CloseReason, Greeting};
 use crate::tls::PresentedKeys;
@@ -39,8 +39,8 @@ pub(crate) struct Connection {
     pub(crate) peer_start: ProcessStart,
     /// The longest payload that the other side accepts.
     pub(crate) frame_bytes_max: u32,
-    /// The other side may run version 0.3 (see `protocol::version`).
-    pub(super) needs_probe: bool,
+    /// The other side runs version 0.4, or perhaps 0.3 (see `protocol::version`).
+    pub(super) predates_0_5: bool,
     pub(crate) pings: Pings,
     /// Raised when there is something to write.
     pub(crate) wake_writer: Signal,
@@ -52,6 +52,7 @@ pub(crate) struct Connection {
     idle_ticks: Cell<u32>,
     /// The flags that the other side was last sent.
     sent_flags: Cell<ReminderFlags>,
+    pub(super) sent_history: RefCell<HistoryReport>,
 }
 
 /// The parts of `PeerMemory` whose changes are sent in a `Reminder`.
@@ -104,7 +105,7 @@ impl Connection {
             peer_keys,
             peer_start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
-            needs_probe: theirs.predates_0_5(),
+            predates_0_5: theirs.predates_0_5(),
             sent_flags: Cell::new(ReminderFlags::new(&ours.memory)),
             ..Connection::default()
         }

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::task::{Poll, Waker};
 
 use solder_base::types::NodeId;
-use solder_raft_store::raft::PeerMemory;
+use solder_raft_store::raft::{HistoryReport, PeerMemory};
 use solder_raft_store::replica::PeerMessage;
 
 use crate::protocol::PeerRejection;
@@ -25,6 +25,8 @@ pub enum PeerEvent {
         by: NodeId,
         memory: PeerMemory,
     },
+    /// The peer's history, which applies to all its later messages.
+    History { by: NodeId, report: HistoryReport },
     /// The peer now has a connection in its [urgent lane](crate#behaviour), and had none before.
     Connected(NodeId),
     /// The peer closed the last urgent connection, so its process has exited or is about to. A

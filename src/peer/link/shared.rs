@@ -19,7 +19,7 @@ use solder_base::input::Url;
 use solder_base::logging::RateLimit;
 use solder_base::tls::CertificateFilter;
 use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
-use solder_raft_store::raft::PeerMemory;
+use solder_raft_store::raft::{HistoryReport, PeerMemory};
 
 use super::inbox::PeerInbox;
 use super::pending::PendingConnections;
@@ -75,6 +75,8 @@ pub(crate) struct RaftStatus {
     pub(crate) two_voters: Cell<Option<[NodeId; 2]>>,
     /// This board's storage was rolled back, so it does not vote.
     pub(crate) is_rolled_back: Cell<bool>,
+    /// Follows the greeting, in a frame of its own.
+    pub(crate) history: RefCell<HistoryReport>,
 }
 
 /// The state of incoming connections other than members' sessions.

@@ -22,7 +22,7 @@
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
-use solder_raft_store::raft::PeerMemory;
+use solder_raft_store::raft::{HistoryReport, PeerMemory};
 use solder_raft_store::replica::PeerMessage;
 
 use super::credentials::StoredCredentials;
@@ -64,6 +64,8 @@ pub enum Frame {
     CaSignature(Option<Bytes>),
     /// The response to a request for credentials; the last frame.
     Credentials(Box<StoredCredentials>),
+    /// The sender's history, before its first message and after each change. Needs protocol 2.
+    History(HistoryReport),
 }
 
 /// A request for an HTTPS certificate.

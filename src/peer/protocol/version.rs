@@ -2,7 +2,7 @@
 //!
 //! | Solder | protocol versions | how it is recognized |
 //! |---|---|---|
-//! | 0.5 | 1 to 2 | by its greeting. Protocol 2 has the same frames as protocol 1 |
+//! | 0.5 | 1 to 2 | by its greeting. Protocol 2 adds the comparison of histories |
 //! | 0.4 | 1 | it responds to the *probe* with `Unsupported` |
 //! | 0.3 | 1 | it responds to the probe in another way |
 //! | 0.2 and older | 1 | its greeting lacks `Greeting::supports_all_messages` |

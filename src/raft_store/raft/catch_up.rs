@@ -19,7 +19,7 @@
 //! committed log at or before S. It then has no committed entry that the store lacks, and is
 //! discarded.
 
-use solder_base::types::{EntryId, Index, Membership, NodeId};
+use solder_base::types::{EntryId, Index, Lineage, Membership, NodeId};
 
 use super::Node;
 use super::membership::MembershipTracker;
@@ -47,8 +47,8 @@ impl Node {
     }
 
     /// Ends a catch-up. The store is durable at `at`, which must not be behind this node.
-    /// `membership` is the membership as of `at`.
-    pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership) {
+    /// `membership` and `lineage` are as of `at`.
+    pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership, lineage: &Lineage) {
         let applied = self.log.applied();
         assert!(self.follower.catching_up, "a catch-up ends at {at} that never began");
         assert!(
@@ -62,9 +62,9 @@ impl Node {
         }
 
         if self.log.contains(at) {
-            self.log.skip_to(at);
+            self.log.skip_to(at, lineage);
         } else {
-            self.log.restart_after(at);
+            self.log.restart_after(at, lineage);
         }
 
         // The entries that were kept may change the membership further.

@@ -143,7 +143,7 @@ impl Node {
     /// Returns whether this node may campaign. It must:
     ///
     /// - have a complete store, or be needed as a caretaker (see `damaged_store`),
-    /// - have trusted storage, on a disk that is not hung,
+    /// - have trusted storage, and no conflict with another history, on a disk that is not hung,
     /// - know of no newer log or commit index that would make it deny its own vote, and
     /// - be a voter, or be blocking the election.
     ///
@@ -153,6 +153,7 @@ impl Node {
         (!self.follower.catching_up || self.is_caretaker_needed())
             && !self.space.is_disk_hung
             && self.is_storage_trusted()
+            && !self.has_history_conflict()
             && self.is_log_up_to_date(self.log.last())
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
     }
@@ -296,6 +297,12 @@ impl Node {
         let term_start = self.log.last().index.next();
         self.state = RoleState::Leader(Box::new(Leader::new(term_start)));
         self.sync_peers();
+
+        // A peer may have reported committed entries that this log lacks.
+        self.compare_histories();
+        if !self.state.is_leader() {
+            return;
+        }
 
         // The empty first entry of the term commits the entries of earlier terms (thesis 6.4).
         self.append(Payload::Empty);

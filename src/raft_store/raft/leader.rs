@@ -3,7 +3,7 @@
 //!
 //! The leader's disk counts towards a quorum like that of any voter, and is not required. Appends
 //! are sent before the leader's own sync, and a quorum of other members can commit without it. A
-//! single voter follows the same rules, so it commits only when its own disk has the entry.
+//! single voter commits when its own disk has the entry, and only then sends it to its learners.
 //!
 //! The leader also sends heartbeats, and steps down when a quorum stops responding. Heartbeats go
 //! out in numbered *rounds*, and a round that a quorum has answered confirms the reads that waited
@@ -19,6 +19,7 @@ use super::progress::{Progress, ProgressState};
 use super::proposals::SeenProposals;
 use super::reads::ReadQueue;
 use super::relay::RelayTree;
+use super::rollback::is_sole_voter;
 use super::transfer::LeaderTransfer;
 use super::{Node, Notice, Options, RejectReason, quorum};
 
@@ -246,9 +247,22 @@ impl Node {
         }
     }
 
+    /// The only voter sends only committed entries, so that a learner stores each entry together
+    /// with the fact that it is committed. Otherwise, after a power cut on both boards, a write that
+    /// the voter's disk has lost would look like an unfinished write, and be overwritten.
+    pub(super) fn last_to_send(&self) -> Index {
+        let commits_alone = is_sole_voter(self.members.latest(), self.options.id);
+        if commits_alone && !self.options.bugs.has(Bug::SoleVoterSendsEarly) {
+            self.log.commit()
+        } else {
+            self.log.last().index
+        }
+    }
+
     /// Sends each peer the entries that its window allows, or just the new commit index. Reports
     /// peers that need a copy of the store.
     pub(super) fn replicate(&mut self) {
+        let limit = self.last_to_send();
         let RoleState::Leader(leader) = &mut self.state else { return };
 
         let mut messages = Vec::new();
@@ -257,7 +271,7 @@ impl Node {
                 peer.enter_catch_up();
                 self.out.catch_up.push(*id);
             }
-            while let Some(append) = peer.take_append(&self.log, &self.options) {
+            while let Some(append) = peer.take_append(&self.log, limit, &self.options) {
                 messages.push((*id, append));
             }
             if peer.needs_commit_update(&self.log) {

@@ -25,7 +25,7 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Bug, Bugs, Entry, EntryId, Index, Term};
+use solder_base::types::{Bug, Bugs, Entry, EntryId, Index, Lineage, Term};
 
 use super::WriteTicket;
 use super::queue::pop_front_if;
@@ -35,6 +35,8 @@ pub(super) struct RaftLog {
     /// The entry before the first one in memory.
     before: EntryId,
     slots: VecDeque<LogSlot>,
+    /// Covers all entries up to the last, including those that have left memory.
+    lineage: Lineage,
     commit: Index,
     applied: Index,
     applying: Index,
@@ -71,8 +73,8 @@ pub(super) struct TailPin {
 
 impl RaftLog {
     /// The log after `applied`, as read from disk.
-    pub(super) fn new(applied: EntryId, entries: Vec<Entry>) -> RaftLog {
-        let mut log = RaftLog::starting_after(applied);
+    pub(super) fn new(applied: EntryId, lineage: &Lineage, entries: Vec<Entry>) -> RaftLog {
+        let mut log = RaftLog::starting_after(applied, lineage);
         for entry in entries {
             log.append(entry);
         }
@@ -82,10 +84,11 @@ impl RaftLog {
         log
     }
 
-    fn starting_after(at: EntryId) -> RaftLog {
+    fn starting_after(at: EntryId, lineage: &Lineage) -> RaftLog {
         RaftLog {
             before: at,
             slots: VecDeque::new(),
+            lineage: lineage.up_to(at),
             commit: at.index,
             applied: at.index,
             applying: at.index,
@@ -97,14 +100,14 @@ impl RaftLog {
     }
 
     /// Drops everything. The log, here and on disk, now begins after `at`.
-    pub(super) fn restart_after(&mut self, at: EntryId) {
+    pub(super) fn restart_after(&mut self, at: EntryId, lineage: &Lineage) {
         assert!(
             self.commit <= at.index,
             "committed {} dropped for a start after {at}",
             self.commit
         );
 
-        *self = RaftLog { new_start: Some(at), ..RaftLog::starting_after(at) };
+        *self = RaftLog { new_start: Some(at), ..RaftLog::starting_after(at, lineage) };
     }
 
     pub(super) fn before(&self) -> EntryId {
@@ -117,6 +120,14 @@ impl RaftLog {
 
     pub(super) fn commit(&self) -> Index {
         self.commit
+    }
+
+    pub(super) fn committed(&self) -> EntryId {
+        self.slot(self.commit).map_or(self.before, |slot| slot.entry.id)
+    }
+
+    pub(super) fn lineage(&self) -> &Lineage {
+        &self.lineage
     }
 
     pub(super) fn applied(&self) -> Index {
@@ -231,6 +242,7 @@ impl RaftLog {
         );
 
         let cumulative_bytes = self.cumulative_at(last.index) + entry.weight_bytes();
+        self.lineage.record(&entry);
         self.slots.push_back(LogSlot { entry, cumulative_bytes });
     }
 
@@ -240,6 +252,7 @@ impl RaftLog {
 
         let kept = from.prev();
         self.slots.truncate((kept.0 - self.before.index.0) as usize);
+        self.lineage = self.lineage.up_to(self.last());
         self.durable = self.durable.min(kept);
         self.written = self.written.min(kept);
         self.truncate_writes(kept);
@@ -329,7 +342,7 @@ impl RaftLog {
 
     /// Marks everything up to `at` as applied, because the store received it in a transfer. The log
     /// must contain `at`.
-    pub(super) fn skip_to(&mut self, at: EntryId) {
+    pub(super) fn skip_to(&mut self, at: EntryId, lineage: &Lineage) {
         assert!(
             self.contains(at),
             "{at} skipped to is not in the log {} .. {}",
@@ -340,6 +353,12 @@ impl RaftLog {
         self.commit = self.commit.max(at.index);
         self.applied = at.index;
         self.applying = at.index;
+
+        // An unreadable store has lost the older part of the lineage.
+        self.lineage = lineage.up_to(at);
+        for slot in self.slots.iter().filter(|slot| slot.entry.index() > at.index) {
+            self.lineage.record(&slot.entry);
+        }
     }
 
     /// Drops the oldest entries that are applied and durable, until at most `tail_bytes_max` bytes
@@ -375,7 +394,7 @@ mod tests {
     fn log(applied: EntryId, terms: &[u64]) -> RaftLog {
         let entries =
             terms.iter().zip(applied.index.0 + 1..).map(|(term, index)| entry(index, *term));
-        RaftLog::new(applied, entries.collect())
+        RaftLog::new(applied, &Lineage::default(), entries.collect())
     }
 
     fn entry(index: u64, term: u64) -> Entry {
@@ -519,7 +538,7 @@ mod tests {
         log.append(entry(4, 1));
         assert_eq!(take_unwritten(&mut log, 1), 1);
 
-        log.restart_after(EntryId::new(2, 9));
+        log.restart_after(EntryId::new(2, 9), &Lineage::default());
         log.append(entry(10, 2));
 
         assert_eq!(

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Only a conflict removes entries, so an old, shorter or duplicate message changes nothing.
-//! Committed entries are in every later leader's log, so they need no comparison.
+//! Before it skips committed entries, the caller compares them (see `history`).
 
 use solder_base::types::{Entry, EntryId, Index, Payload, Term};
 
@@ -51,9 +51,7 @@ impl Node {
 
         let committed_count = entries.partition_point(|entry| entry.id.index <= commit);
         entries.drain(..committed_count);
-
-        let term = self.log.term_at(commit).expect("the tail begins before the commit index");
-        (EntryId { index: commit, term }, entries)
+        (self.log.committed(), entries)
     }
 
     /// Appends the entries after `prev`, which must match, until the memory limit is reached.

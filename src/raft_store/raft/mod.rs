@@ -23,6 +23,7 @@
 //! - `damaged_store`, `fresh_copy`: members that need a copy of a damaged or full store.
 //! - `proposals`: detection of duplicate proposals.
 //! - `rollback`, `lost_entries`: members whose storage was rolled back; how the leader notices.
+//! - `history`: members whose histories conflict, because a quorum has lost entries.
 //! - `disk_space`, `hung_disk`: members with a full or hung disk.
 //! - `relay`: learners that receive entries from a member other than the leader.
 //! - `outbox`, `ready`, `message`, `options`: the node's output, messages and configuration.
@@ -50,6 +51,7 @@ mod first_election;
 mod follower;
 mod fresh_copy;
 mod hung_disk;
+mod history;
 mod leader;
 mod log;
 mod log_merge;
@@ -77,6 +79,7 @@ mod transfer;
 mod voting;
 mod writes;
 
+pub use history::{HistoryConflict, HistoryReport};
 pub use message::{Envelope, Message, RejectReason};
 pub use node::Node;
 pub use options::{InitialState, Options, WalLoss};

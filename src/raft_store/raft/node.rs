@@ -12,6 +12,7 @@ use super::election::Candidacy;
 use super::first_election::ConnectedVoters;
 use super::follower::LogMatch;
 use super::fresh_copy::CopyDemand;
+use super::history::PeerHistories;
 use super::leader::Leader;
 use super::log::RaftLog;
 use super::log_tail::AppliedSamples;
@@ -47,6 +48,7 @@ pub struct Node {
     pub(super) storage: StorageState,
     /// What the disk held at startup and what peers have reported, from which `storage` is decided.
     pub(super) evidence: RollbackEvidence,
+    pub(super) histories: PeerHistories,
     pub(super) follower: FollowerState,
     pub(super) space: LocalSpace,
     /// Passes committed entries to learners in place of the leader, or receives them that way.
@@ -176,7 +178,7 @@ impl Node {
         let is_store_damaged = restored.is_store_damaged;
         let catching_up = restored.catching_up || is_new || is_store_damaged;
         let members = MembershipTracker::new(restored.membership, &restored.entries);
-        let log = RaftLog::new(restored.applied, restored.entries);
+        let log = RaftLog::new(restored.applied, &restored.lineage, restored.entries);
 
         let starts = restored.starts;
         let has_loss = restored.loss.is_some();
@@ -209,6 +211,7 @@ impl Node {
                 ..ElectionTimer::default()
             },
             evidence: RollbackEvidence::new(starts, hard_state.term, log.last()),
+            histories: PeerHistories::default(),
             storage,
             leader: None,
             state: RoleState::Follower,
@@ -257,6 +260,11 @@ impl Node {
         let Envelope { from, to, term, .. } = envelope;
         let is_bad_sender = from == NodeId(0) || from == self.options.id;
         if to != self.options.id || is_bad_sender || term > TERM_MAX {
+            return;
+        }
+
+        self.compare_histories_if_changed();
+        if self.has_history_conflict() {
             return;
         }
         self.report_if_leader_returned(from);

@@ -4,7 +4,7 @@
 //! *relay source* is a member that sends it entries in place of the leader (see `relay`).
 
 use solder_base::types::{
-    Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, StartHistory,
+    Bugs, Entry, EntryId, HardState, Index, Lineage, Membership, NodeId, StartHistory,
 };
 
 /// The configuration of a node. The caller decides the length of a tick.
@@ -58,6 +58,8 @@ pub struct InitialState {
     /// The last entry that the store holds durably; `0@0` if it is new. While catching up, it is
     /// the entry after which the log begins, whatever the store holds: votes depend on the log.
     pub applied: EntryId,
+    /// The history up to `applied`, as far as it is known.
+    pub lineage: Lineage,
     /// The members as of `applied`. Empty if this board does not know its cluster yet and needs a
     /// copy of the store.
     pub membership: Membership,

@@ -45,9 +45,10 @@ impl Node {
     fn has_messages(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return self.has_relay_work() };
 
+        let limit = self.last_to_send();
         let needs_message = |peer: &Progress| {
             peer.needs_catch_up(&self.log)
-                || peer.wants_append(&self.log, self.options.window_bytes)
+                || peer.wants_append(&self.log, limit, self.options.window_bytes)
                 || peer.needs_commit_update(&self.log)
         };
         leader.reads.needs_round() || leader.peers.values().any(needs_message)

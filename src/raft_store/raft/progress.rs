@@ -137,9 +137,9 @@ impl Progress {
     /// The next Append, if one may be sent. The entry before `next` must be in memory.
     ///
     /// A paused peer or a full window gets an empty Append, which only checks where the logs match.
-    /// The Append is recorded as sent.
-    pub(super) fn take_append(&mut self, log: &RaftLog, options: &Options) -> Option<Message> {
-        if !self.wants_append(log, options.window_bytes) {
+    /// The Append has no entries after `limit`, and is recorded as sent.
+    pub(super) fn take_append(&mut self, log: &RaftLog, limit: Index, options: &Options) -> Option<Message> {
+        if !self.wants_append(log, limit, options.window_bytes) {
             return None;
         }
 
@@ -148,7 +148,7 @@ impl Progress {
         let has_window =
             self.stage == ProgressState::Probe || self.has_window(options.window_bytes);
         let entries = if has_window && !self.space.is_paused {
-            log.slice(self.next, options.append_bytes_max)
+            log.slice_to(self.next, limit, options.append_bytes_max)
         } else {
             Vec::new()
         };
@@ -169,7 +169,7 @@ impl Progress {
     }
 
     /// Returns whether an Append should be sent now.
-    pub(super) fn wants_append(&self, log: &RaftLog, window_bytes: u64) -> bool {
+    pub(super) fn wants_append(&self, log: &RaftLog, limit: Index, window_bytes: u64) -> bool {
         // A paused peer only gets empty probes, which tell it which of its entries are committed.
         if self.space.is_paused {
             return self.stage == ProgressState::Probe
@@ -181,7 +181,7 @@ impl Progress {
             ProgressState::CatchUp => false,
             ProgressState::Probe => !self.flow.probe_in_flight,
             ProgressState::Replicate => {
-                let has_unsent = self.next <= log.last().index;
+                let has_unsent = self.next <= limit;
                 self.flow.append_due || (has_unsent && self.has_window(window_bytes))
             }
         }

@@ -44,12 +44,6 @@ pub enum Notice {
     /// Leader: a peer had acknowledged the log up to `acknowledged`, but has less. The entries are
     /// sent again.
     PeerIsOld { peer: NodeId, acknowledged: Index },
-    /// The leader's log conflicts with an entry that is committed here. The storage of a majority
-    /// was rolled back.
-    Contradiction { leader: NodeId, commit: EntryId },
-    /// A relay source and this learner have different committed entries at one index. The source's
-    /// entries were dropped.
-    SourceDiffers { source: NodeId, entry: EntryId },
     /// This voter's election timeout expired, but the leader was only silent for this long.
     LeaderWasSilent { silent_ticks: u32 },
 }

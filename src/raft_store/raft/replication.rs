@@ -16,7 +16,7 @@ use solder_base::types::{Bug, Entry, EntryId, Index, NodeId};
 
 use super::log_merge::is_valid_append;
 use super::node::INDEX_MAX;
-use super::{Message, Node, Notice};
+use super::{Message, Node};
 
 /// What a follower needs instead of the Append that it rejects.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Node {
             return;
         }
         let is_following = self.try_follow(from);
-        if !is_following {
+        if !is_following || !self.check_against_committed(from, prev, &entries) {
             return;
         }
 
@@ -53,14 +53,7 @@ impl Node {
             return;
         }
 
-        // `prev` may now be this member's last committed entry. If the remaining entries cannot
-        // follow it, the leader's log contradicts what is committed here.
         let (prev, entries) = self.skip_committed(prev, entries);
-        if !is_valid_append(prev, &entries, self.hard_state.term) {
-            self.out.notices.push(Notice::Contradiction { leader: from, commit: prev });
-            return;
-        }
-
         if !self.log.contains(prev) {
             // A leader that keeps repeating this Append relies on entries that this disk has lost.
             let is_leader_stuck = self.count_repeated_probe(from, prev.index);
@@ -109,10 +102,7 @@ impl Node {
     /// Rejects an Append. The hint is the last entry that the leader may also have: the last one
     /// with an index and a term not above those of `prev`, but at least the last committed entry.
     fn reject_append(&mut self, to: NodeId, prev: EntryId, need: Need) {
-        let commit = self.log.commit();
-        let commit_term = self.log.term_at(commit).unwrap_or_default();
-        let committed = EntryId { index: commit, term: commit_term };
-
+        let committed = self.log.committed();
         let hint = match self.log.find_conflict(prev.index, prev.term) {
             Some(may_match) => may_match.max(committed),
             None => committed,

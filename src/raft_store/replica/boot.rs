@@ -234,6 +234,7 @@ pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> 
     let restored = InitialState {
         hard_state: log.hard_state,
         applied,
+        lineage: store.lineage().clone(),
         membership: store.membership().clone(),
         entries,
         committed: commit_index,
@@ -242,7 +243,8 @@ pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> 
         loss: log.loss,
         starts: StartHistory::default(),
     };
-    Ok(BootState { restored, log_start, committed: jobs::known_committed(store) })
+    let marked = log.committed.filter(|_| keeps_log).unwrap_or_default();
+    Ok(BootState { restored, log_start, committed: jobs::known_committed(store).max(marked) })
 }
 
 /// Tells whether the log holds the entry `id`, or begins right after it.

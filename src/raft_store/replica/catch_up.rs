@@ -44,7 +44,7 @@
 //! is committed. The leader could otherwise wait forever for this member's acknowledgement.
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{EntryId, KeyRev, Membership, NodeId};
+use solder_base::types::{EntryId, KeyRev, Lineage, Membership, NodeId};
 
 use crate::store::{CheckTicket, TransferBase, TransferSlice, TransferTail};
 
@@ -105,5 +105,5 @@ pub enum TransferDone {
     /// Receiver: the store is damaged. The next transfer starts from scratch.
     Failed { session: TransferSession },
     /// Receiver: the store is complete as of entry `at`.
-    Finished { session: TransferSession, at: EntryId, membership: Membership },
+    Finished { session: TransferSession, at: EntryId, membership: Membership, lineage: Lineage },
 }

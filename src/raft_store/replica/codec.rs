@@ -15,16 +15,17 @@
 //! ```
 //!
 //! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor. Version 0.4
-//! sends and expects these encodings.
+//! sends and expects these encodings. It cannot decode `LastSlice`, which adds the store's lineage
+//! to the last chunk of a transfer (see `PeerMessage::downgrade_to_0_4`).
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
-use solder_base::types::{EntryId, KeyRev, NodeId};
+use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
 
 use super::{
-    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferMessage, TransferSession,
+    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage, TransferSession,
 };
 use crate::autopilot::{Contact, RoleReason};
 use crate::raft::Envelope;
@@ -64,6 +65,7 @@ enum WireMessage<'a> {
         of: DigestScope,
         hash: u32,
     },
+    LastSlice { from: NodeId, to: NodeId, session: TransferSession, chunk: Cow<'a, TransferChunk>, lineage: Lineage },
 }
 
 impl<'a> WireMessage<'a> {
@@ -71,6 +73,13 @@ impl<'a> WireMessage<'a> {
         match *message {
             PeerMessage::Raft(ref envelope) => Self::Raft(Cow::Borrowed(envelope)),
             PeerMessage::Transfer { from, to, session, ref message } => {
+                if let TransferMessage::Slice(chunk) = message
+                    && let Some(tail) = &chunk.tail
+                    && !tail.lineage.is_unknown()
+                {
+                    let chunk = Cow::Borrowed(&**chunk);
+                    return Self::LastSlice { from, to, session, chunk, lineage: tail.lineage.clone() };
+                }
                 Self::Transfer { from, to, session, message: encode_transfer(message) }
             }
             PeerMessage::Request { from, to, number, ref request } => {
@@ -106,6 +115,24 @@ impl<'a> WireMessage<'a> {
                 response => PeerMessage::Response { from, to, number, response },
             },
             Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
+            Self::LastSlice { from, to, session, chunk, lineage } => {
+                let mut chunk = Box::new(chunk.into_owned());
+                if let Some(tail) = &mut chunk.tail {
+                    tail.lineage = lineage;
+                }
+                PeerMessage::Transfer { from, to, session, message: TransferMessage::Slice(chunk) }
+            }
+        }
+    }
+}
+
+impl PeerMessage {
+    /// Removes what version 0.4 cannot decode.
+    pub fn downgrade_to_0_4(&mut self) {
+        if let PeerMessage::Transfer { message: TransferMessage::Slice(chunk), .. } = self
+            && let Some(tail) = &mut chunk.tail
+        {
+            tail.lineage = Lineage::default();
         }
     }
 }

@@ -15,7 +15,7 @@ use solder_base::types::{
 };
 
 use super::{PeerMessage, TransferDone};
-use crate::raft::{Message, PeerMemory, WriteTicket};
+use crate::raft::{HistoryReport, Message, PeerMemory, WriteTicket};
 
 /// Identifies a client's request until `Effect::Respond`. The caller chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,6 +32,8 @@ pub enum Event {
     /// A peer's handshake, with what the peer remembers about this member. It precedes the peer's
     /// messages, and can reveal that this member's disk has lost synced data.
     Handshake { by: NodeId, memory: PeerMemory },
+    /// A peer's history. It precedes the peer's messages, and is sent again when it changes.
+    History { by: NodeId, report: HistoryReport },
     /// There is a new connection with this peer.
     PeerConnected(NodeId),
     /// A peer's process has ended. (A silent peer causes no event: Raft detects that itself.)

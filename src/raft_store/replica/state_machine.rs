@@ -124,7 +124,8 @@ impl Replica {
         let receiver = TransferReceiver::new(id, boot.committed);
         let has_loss = boot.restored.loss.is_some();
         let log_start = boot.restored.entries.is_empty().then_some(boot.restored.applied);
-        let node = Node::new(options.raft, boot.restored, rng);
+        let mut node = Node::new(options.raft, boot.restored, rng);
+        node.record_committed(boot.committed);
         let wal_restart = has_loss.then(|| WalRestart { hard_state: node.hard_state(), log_start });
 
         Replica {
@@ -216,7 +217,7 @@ impl Replica {
 
         // While a store catches up, it may lack what it had applied before. So reads wait until it
         // has finished.
-        if !self.node.is_catching_up() {
+        if !self.node.is_catching_up() && !self.node.has_history_conflict() {
             self.requests.release_reads(self.node.applied_index(), &mut effects);
         }
         if self.node.is_store_damaged() {
@@ -247,6 +248,7 @@ impl Replica {
             Event::Tick => self.tick(effects),
             Event::Received(message) => self.on_message(message, effects),
             Event::Handshake { by, memory } => self.node.on_handshake(by, memory),
+            Event::History { by, report } => self.node.on_history_report(by, report),
             Event::PeerConnected(id) => self.node.peer_connected(id),
             Event::PeerLost(id) => self.node.peer_lost(id),
             Event::Propose { request, data } => self.propose(request, data, effects),
@@ -306,7 +308,7 @@ impl Replica {
         match message {
             PeerMessage::Raft(envelope) => self.node.step(envelope),
             PeerMessage::Transfer { from, to, session, message }
-                if to == self.node.id() && from != to =>
+                if to == self.node.id() && from != to && !self.node.has_history_conflict() =>
             {
                 // Each side ignores the messages for the other.
                 self.sender.on_message(from, session, &message, &mut self.node, effects);

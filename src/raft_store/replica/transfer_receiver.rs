@@ -146,6 +146,7 @@ impl TransferReceiver {
         };
 
         node.begin_catch_up();
+        node.record_committed(base.applied);
         self.stage = ReceiveState::Working { session, sender: from };
         effects.push(Effect::Transfer(job));
     }
@@ -158,7 +159,7 @@ impl TransferReceiver {
         from: NodeId,
         session: TransferSession,
         chunk: Box<TransferChunk>,
-        node: &Node,
+        node: &mut Node,
         effects: &mut Vec<Effect>,
     ) {
         let is_requested =
@@ -167,6 +168,7 @@ impl TransferReceiver {
         let is_ahead = chunk.tail.as_ref().is_none_or(|tail| node.would_advance_to(tail.at.index));
 
         if is_requested && is_ahead {
+            node.record_committed(chunk.slice.applied);
             self.stage = ReceiveState::Working { session, sender: from };
             effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
         } else if self.stage == (ReceiveState::Verifying { session, sender: from }) {
@@ -229,11 +231,11 @@ impl TransferReceiver {
                 self.stage = ReceiveState::Idle;
                 effects.push(self.decline(sender, session, node));
             }
-            TransferDone::Finished { session, at, membership } => {
+            TransferDone::Finished { session, at, membership, lineage } => {
                 assert_eq!(session, current, "one job at a time");
                 self.stage = ReceiveState::Idle;
                 self.finished = Some(session);
-                node.finish_catch_up(at, membership);
+                node.finish_catch_up(at, membership, &lineage);
                 effects.push(self.send_effect(sender, session, TransferMessage::Done));
             }
             // These are for `TransferSender`.

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use solder_base::types::{
-    Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, USERS_ROW,
+    Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision, USERS_ROW,
     is_private, limits,
 };
 
@@ -253,6 +253,7 @@ impl StoreBuilder {
             members,
             alarms: Vec::new(),
             leases: mem::take(&mut self.leases),
+ lineage: Lineage::default(),
         }
     }
 }

@@ -107,6 +107,7 @@ impl Store {
 
         match execute(&mut applier, entry)? {
             Executed::Done(outcome) => {
+                applier.state.lineage.record(entry);
                 applier.finish(entry.id);
                 self.hot_keys.on_applied(self.revision());
                 Ok(ApplyStatus::Done(outcome))

@@ -115,7 +115,7 @@ pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 pub(crate) use salvage::Salvaged;
 pub use salvage::{Loss, Remains};
 pub use sim_backend::{Fault, SimBackend};
-use solder_base::types::{
+use solder_base::types::{Lineage, 
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, Membership, NodeId, Revision,
 };
 pub use transfer::{TransferBase, TransferSlice, TransferTail};
@@ -373,6 +373,11 @@ impl Store {
     /// index.
     pub fn state_hash(&self) -> u32 {
         self.state().hash
+    }
+
+    /// Says which entries were applied.
+    pub fn lineage(&self) -> &Lineage {
+        &self.state().lineage
     }
 
     pub fn alarms(&self) -> impl Iterator<Item = (NodeId, AlarmKind)> + '_ {

@@ -361,6 +361,7 @@ fn state_of(tail: &TransferTail) -> StoreState {
         membership: tail.membership.clone(),
         alarms: tail.alarms.iter().copied().collect(),
         leases: tail.leases.len() as u32,
+        lineage: tail.lineage.clone(),
     }
 }
 

@@ -8,6 +8,7 @@
 //!
 //! - `layout`: the format version, page size and word size of the file.
 //! - `state`: the `StoreState` after the last fully applied entry.
+//! - `lineage`: which entries were applied. A store without this row works too.
 //! - `unfinished`: the progress of the next entry, only if that entry is partly applied.
 //! - `progress`: how far garbage collection has deleted compacted records.
 //! - `receive`: the progress of an incoming copy of another board's store, only until that copy is
@@ -21,7 +22,7 @@ use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, NodeId, Revision};
+use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Lineage, Membership, NodeId, Revision};
 
 use super::format::{decode_meta, encode_meta};
 use super::gc::GcProgress;
@@ -36,6 +37,7 @@ const FORMAT: u16 = 2;
 
 const LAYOUT_ROW: &str = "layout";
 pub(super) const STATE_ROW: &str = "state";
+const LINEAGE_ROW: &str = "lineage";
 const PARTIAL_APPLY_ROW: &str = "unfinished";
 const GC_PROGRESS_ROW: &str = "progress";
 const RECEIVE_MARK_ROW: &str = "receive";
@@ -61,6 +63,9 @@ pub(super) struct StoreState {
     pub(super) alarms: BTreeSet<(NodeId, AlarmKind)>,
     /// The number of leases, so that the limit can be checked without counting.
     pub(super) leases: u32,
+    /// Has its own row.
+    #[serde(skip)]
+    pub(super) lineage: Lineage,
 }
 
 impl StoreState {
@@ -75,6 +80,7 @@ impl StoreState {
             membership,
             alarms: BTreeSet::new(),
             leases: 0,
+            lineage: Lineage::default(),
         }
     }
 
@@ -149,8 +155,10 @@ impl Meta {
         }
 
         let partial_apply = meta.decode_row(rows, PARTIAL_APPLY_ROW)?;
-        let state = meta.decode_row(rows, STATE_ROW)?;
-        meta.as_of = state.map(|state| AppliedState { state, partial_apply });
+        if let Some(mut state) = meta.decode_row::<StoreState>(rows, STATE_ROW)? {
+            state.lineage = read_lineage(rows).unwrap_or_default().up_to(state.applied);
+            meta.as_of = Some(AppliedState { state, partial_apply });
+        }
         meta.progress = meta.decode_row(rows, GC_PROGRESS_ROW)?.unwrap_or_default();
         meta.mark = meta.decode_row(rows, RECEIVE_MARK_ROW)?;
 
@@ -218,6 +226,14 @@ impl Layout {
     }
 }
 
+/// No data depends on this row, so damage to it must not prevent a salvage. The table's digest
+/// reveals the damage.
+fn read_lineage(rows: &MetaLookup<'_>) -> Option<Lineage> {
+    let bytes = rows(LINEAGE_ROW.as_bytes()).ok()??;
+    let (lineage, _stamp) = decode_meta(LINEAGE_ROW, &bytes).ok()?;
+    Some(lineage)
+}
+
 /// The last entry in a database.
 pub(super) fn applied(inspection: &dyn Inspection) -> Result<Option<EntryId>, StoreError> {
     let meta = Meta::decode(None, &|name| inspection.get(Table::Meta, name))?;
@@ -252,6 +268,7 @@ pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> 
 /// Stores the state that the database represents once this transaction commits.
 pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AppliedState) -> Result<(), StoreError> {
     put(txn, STATE_ROW, &as_of.state)?;
+    put(txn, LINEAGE_ROW, &as_of.state.lineage)?;
     match &as_of.partial_apply {
         Some(partial_apply) => put(txn, PARTIAL_APPLY_ROW, partial_apply),
         None => txn.delete(Table::Meta, PARTIAL_APPLY_ROW.as_bytes()),

@@ -26,7 +26,7 @@
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, limits,
+    AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision, limits,
 };
 
 use super::gc::TransferId;
@@ -76,6 +76,9 @@ pub struct TransferTail {
     pub members: Vec<(NodeId, Bytes)>,
     pub alarms: Vec<(NodeId, AlarmKind)>,
     pub leases: Vec<(LeaseId, Lease)>,
+    /// Version 0.4 lacks this field, so `replica::codec` sends it separately.
+    #[serde(skip)]
+    pub lineage: Lineage,
 }
 
 // Data from a peer is checksummed and comes from a known sender, but it may still be invalid. It
@@ -219,6 +222,7 @@ impl Store {
             members: self.members()?,
             alarms: state.alarms.iter().copied().collect(),
             leases: self.leases()?,
+            lineage: state.lineage.clone(),
         })
     }
 

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{
+use solder_base::types::{Lineage, 
     Entry, EntryId, HardState, Index, Membership, NodeId, Payload, StartHistory,
 };
 use solder_raft_store::raft::{Envelope, InitialState, Node, Options, Persist, Ready};
@@ -119,7 +119,7 @@ impl SimNode {
     pub(super) fn finish_catch_up(&mut self, store: Store) {
         self.disk.store = store.clone();
         self.disk.catching_up = false;
-        self.raft.finish_catch_up(store.applied(), store.membership());
+        self.raft.finish_catch_up(store.applied(), store.membership(), &Lineage::default());
         self.store = store;
     }
 }

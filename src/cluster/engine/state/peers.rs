@@ -78,6 +78,7 @@ impl EngineState {
             // In its handshake, the peer has said what it remembers of this member, such as the
             // entries that it acknowledged. Raft compares that with its log to detect lost writes.
             PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
+            PeerEvent::History { by, report } => self.step(Event::History { by, report }),
             PeerEvent::Connected(id) => {
                 self.peers.exited.remove(&id);
                 self.storage.quota.peers.on_connected(id);

@@ -6,7 +6,6 @@
 
 use futures_lite::future::yield_now;
 use futures_lite::io::{AsyncReadExt, ReadHalf};
-use solder_raft_store::raft::PeerMemory;
 use solder_raft_store::replica::PeerMessage;
 
 use super::{InputError, PeerSession, SessionEnd, classify_error};
@@ -75,7 +74,7 @@ impl PeerSession<'_> {
             buffer.consume(length);
             self.peer.record_start(self.connection);
 
-            let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
+            let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_) | Frame::History(_));
             self.handle_frame(frame, length as u64)?;
             if is_for_inbox {
                 self.shared.inbox.wait_for_space().await;
@@ -90,7 +89,8 @@ impl PeerSession<'_> {
     fn handle_frame(&self, frame: Frame, bytes: u64) -> Result<(), SessionEnd> {
         match frame {
             Frame::Message(message) => self.on_message(message, bytes)?,
-            Frame::Reminder(memory) => self.on_reminder(memory, bytes),
+            Frame::Reminder(memory) => self.on_report(PeerEvent::MemoryReport { by: self.peer.id, memory }, bytes),
+ Frame::History(report) => self.on_report(PeerEvent::History { by: self.peer.id, report }, bytes),
             Frame::Ping { number } => self.connection.queue_pong(number),
             Frame::Pong { number } => self.on_pong(number),
             Frame::Bye(reason) => return Err(SessionEnd::Bye(reason)),
@@ -132,11 +132,10 @@ impl PeerSession<'_> {
         Ok(())
     }
 
-    /// Handles a `Reminder`. It counts against the inbox limit like a message, so that a peer
-    /// cannot exhaust memory by repeating it.
-    fn on_reminder(&self, memory: PeerMemory, bytes: u64) {
+    /// A report counts against the inbox limit like a message, so that a peer cannot exhaust memory
+    /// by repeating it.
+    fn on_report(&self, event: PeerEvent, bytes: u64) {
         if self.connection.is_open() {
-            let event = PeerEvent::MemoryReport { by: self.peer.id, memory };
             self.shared.inbox.push_received(event, bytes);
         }
     }

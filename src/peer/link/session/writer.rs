@@ -1,7 +1,7 @@
 //! The writing half of a session. It combines the frames that are due into one write:
 //!
 //! ```text
-//!   Pong | Reminder | messages from the lane's queue | Ping
+//!   Pong | Reminder | History | messages from the lane's queue | Ping
 //! ```
 //!
 //! Each part is optional. A `Reminder` updates the Raft state (`PeerMemory`) that this board has
@@ -18,7 +18,7 @@ use crate::tls::stream::send;
 impl PeerSession<'_> {
     pub(super) async fn write_loop(&self, mut writer: WriteHalf<PeerStream>) -> SessionEnd {
         let mut out = Vec::new();
-        if self.is_urgent() && self.connection.needs_probe {
+        if self.is_urgent() && self.connection.predates_0_5 {
             let probe = version::probe(self.shared.local.id, self.peer.id);
             self.encode(&Frame::Message(probe), &mut out);
         }
@@ -60,6 +60,7 @@ impl PeerSession<'_> {
             self.connection.record_reminder(&memory);
             self.encode(&Frame::Reminder(memory), out);
         }
+        self.batch_history(out);
 
         let messages =
             if self.lane.sends_on(self.connection.id) { self.batch_messages(out) } else { 0 };
@@ -71,12 +72,25 @@ impl PeerSession<'_> {
         messages
     }
 
+    /// Both lanes carry the history, because either may deliver the next message first.
+    fn batch_history(&self, out: &mut Vec<u8>) {
+        let history = self.shared.raft.history.borrow();
+        let mut sent = self.connection.sent_history.borrow_mut();
+        if !self.connection.predates_0_5 && history.supersedes(&sent) {
+            sent.clone_from(&history);
+            self.encode(&Frame::History(history.clone()), out);
+        }
+    }
+
     /// Moves queued messages to `out` until it holds enough for one write. Returns their number.
     fn batch_messages(&self, out: &mut Vec<u8>) -> u64 {
         let mut queue = self.lane.queue.borrow_mut();
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
-            let Some(message) = queue.pop() else { break };
+            let Some(mut message) = queue.pop() else { break };
+            if self.connection.predates_0_5 {
+ message.downgrade_to_0_4();
+}
 
             let is_encoded = self.encode(&Frame::Message(message), out);
             if is_encoded {

@@ -12,13 +12,10 @@
 //! Relaying spares the leader from sending every entry to every learner. The leader numbers its
 //! assignments, and repeats the current `Assign` every `relay_check_ticks` to ask for a report.
 
-use std::iter::once;
-
 use solder_base::types::{Entry, EntryId, NodeId};
 
 use self::SubscriptionState::{Direct, Returning, Subscribed};
 use super::{Node, RelayMessage, RelayRequest};
-use crate::raft::Notice;
 use crate::raft::log_merge::is_valid_append;
 
 /// Election timeouts allowed for a source's first response, which may need a new connection and a
@@ -196,8 +193,7 @@ impl Node {
         if !is_valid_append(prev, &entries, self.hard_state.term) {
             return false;
         }
-        if let Some(entry) = self.find_committed_conflict(prev, &entries) {
-            self.out.notices.push(Notice::SourceDiffers { source, entry });
+        if !self.check_against_committed(source, prev, &entries) {
             return false;
         }
 
@@ -217,14 +213,6 @@ impl Node {
         self.relay.defers_writes = self.log.unwritten_bytes() < deferred_bytes_max;
 
         matched == last
-    }
-
-    /// Entries that are committed on both members must be equal. Returns the first of the source's
-    /// entries that is not.
-    fn find_committed_conflict(&self, prev: EntryId, entries: &[Entry]) -> Option<EntryId> {
-        let ids = once(prev).chain(entries.iter().map(|entry| entry.id));
-        let differs = |id: &EntryId| self.log.term_at(id.index).is_some_and(|term| term != id.term);
-        ids.take_while(|id| id.index <= self.log.commit()).find(differs)
     }
 
     /// How many of the next ticks only advance counters, provided that no other input arrives. The

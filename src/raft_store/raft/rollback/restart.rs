@@ -59,7 +59,7 @@ impl Node {
 
     /// The entry that a candidate's log must reach.
     fn required_log_end(&self) -> EntryId {
-        self.log.last().max(self.longest_log())
+        self.log.last().max(self.longest_log()).max(self.committed_by_voters())
     }
 
     /// Restarts the `RESTART_TIMEOUTS` period when a candidate with the longest log requests a

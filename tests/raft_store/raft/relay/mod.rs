@@ -18,7 +18,7 @@ pub(super) mod cluster;
 use std::collections::BTreeSet;
 
 use solder_base::types::{EntryId, Error, Index, MembershipChange, NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, Message, Notice, PeerMemory, RelayMessage};
+use solder_raft_store::raft::{Envelope, Message, PeerMemory, RelayMessage};
 
 use self::cluster::{CHECK_TICKS, ELECTION_TICKS, FANOUT, LEADER, RelayCluster, Size};
 use super::sim_node::empty_entry;
@@ -181,12 +181,12 @@ fn learner_rejects_relayed_entries_after_a_gap() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 1 });
 
     // The learner's log ends at index 1, so it cannot append an entry that follows index 5. It
-    // falls back to the leader. A gap does not prove that the logs differ, so there is no notice.
+    // falls back to the leader. A gap does not prove that the logs differ, so it is no conflict.
     relay_entry_after(&mut cluster, EntryId { index: Index(5), ..FIRST_ENTRY });
 
     assert_eq!(cluster.node(LEARNER).last(), FIRST_ENTRY);
     assert_eq!(cluster.source_of(LEARNER), Some(LEADER));
-    assert!(!matches!(cluster.notices[..], [Notice::SourceDiffers { .. }]));
+    assert!(!cluster.node(LEARNER).has_history_conflict());
 }
 
 #[test]
@@ -198,8 +198,8 @@ fn learner_rejects_and_reports_a_source_with_a_different_log() {
     relay_entry_after(&mut cluster, first_entry_with_wrong_term);
 
     assert_eq!(cluster.node(LEARNER).last(), FIRST_ENTRY);
-    assert_eq!(cluster.source_of(LEARNER), Some(LEADER));
-    assert!(matches!(cluster.notices[..], [Notice::SourceDiffers { .. }]));
+    assert_eq!(cluster.source_of(LEARNER), None);
+    assert!(cluster.node(LEARNER).has_history_conflict());
 }
 
 #[test]

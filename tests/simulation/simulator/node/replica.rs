@@ -122,9 +122,6 @@ impl Simulation {
 
     fn handle_notice(&mut self, id: NodeId, notice: Notice) -> SimResult {
         match notice {
-            // A member has forwarded an entry that conflicts with this node's log. Members forward
-            // only committed entries, so that must never happen.
-            Notice::SourceDiffers { .. } => return Err(format!("{id}: {notice:?}")),
             // The node has noticed that a fault replaced its storage with an older backup.
             Notice::StorageIsOld { .. } => self.stats.rollbacks_detected += 1,
             Notice::StorageIsWhole { .. } => self.on_recovered_from_rollback(id),
