@@ -239,6 +239,7 @@ impl DeviceAgent {
         self.controller.set_clock(unix_time_of_zero(self.now()));
         self.read_clock();
         self.read_alarm();
+        self.controller.set_disk_hung(self.cluster.is_disk_hung());
         self.controller.set_grace_periods(report_checks::grace_periods(&self.cluster));
         self.cluster.set_prompt_checks(self.controller.has_timed_failsafe());
 

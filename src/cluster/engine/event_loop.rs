@@ -126,7 +126,7 @@ impl Engine {
 
     fn check_disk(&self, state: &mut EngineState) {
         let clocks = &self.workers.liveness;
-        let overdue = clocks.overdue_write();
+        let overdue = clocks.overdue_write().filter(|_| !state.has_storage_failed());
         if overdue.is_some() {
             clocks.excuse_storage_threads();
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use solder_base::input::{SizeStyle, format_size};
+use solder_base::types::notes::NO_LEADER;
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions};
 use solder_raft_store::autopilot::span;
@@ -181,6 +182,24 @@ pub(super) fn remove_mistaken_full_disks(all: &mut Vec<Condition>) {
         let is_disk_error = condition.is(conditions::DISK_FULL) && condition.makes_stale();
         !(is_disk_error && members.contains(&condition.member))
     });
+}
+
+/// Corrects the explanation of a missing leader, which assumes that every reachable voter votes.
+pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condition]) {
+    let voters: Vec<String> = engine.voters().iter().map(NodeId::to_string).collect();
+    let is_hung_voter = |condition: &Condition| {
+        condition.is(conditions::DISK_HUNG) && voters.contains(&condition.member)
+    };
+    if !all.iter().any(is_hung_voter) {
+        return;
+    }
+
+    for condition in all {
+        if condition.is(conditions::NO_LEADER) || condition.is(conditions::LEADER_UNREACHABLE) {
+            let details = format!("{NO_LEADER}: a voter with a hung disk cannot vote or lead");
+            *condition = conditions::NO_LEADER.with(details, "");
+        }
+    }
 }
 
 impl Health {

@@ -226,7 +226,7 @@ impl Health {
     }
 
     /// This member's conditions, followed by those of all members that the leader reaches, possibly
-    /// with duplicates.
+    /// with duplicates. Without a leader, this member asks the members that it reaches.
     pub async fn cluster_conditions(&self) -> Vec<Condition> {
         let others = match self.engine.leader() {
             Some(leader) if leader != self.engine.id() => {
@@ -234,12 +234,12 @@ impl Health {
                 self.conditions_of(leader, include_followers).await
             }
             Some(_) => self.collect_from_followers().await,
-            // Only a voter itself may know why it cannot vote.
-            None => self.collect_from(self.engine.reachable_peers()).await,
+            None => self.collect_without_leader().await,
         };
 
         let mut all = self.conditions();
         all.extend(others);
+        disk::explain_election_with_hung_disks(&self.engine, &mut all);
         disk::remove_mistaken_full_disks(&mut all);
         all
     }
@@ -261,6 +261,13 @@ impl Health {
         let mut online: Vec<NodeId> = self.engine.membership().members().collect();
         online.retain(|id| self.engine.raft().is_responsive(*id));
         self.collect_from(online).await
+    }
+
+    /// Only a peer itself may know why it cannot vote. Its view of the whole cluster is left out.
+    async fn collect_without_leader(&self) -> Vec<Condition> {
+        let mut found = self.collect_from(self.engine.reachable_peers()).await;
+        found.retain(|condition| !condition.member.is_empty());
+        found
     }
 
     async fn collect_from(&self, online: Vec<NodeId>) -> Vec<Condition> {

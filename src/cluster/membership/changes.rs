@@ -244,7 +244,10 @@ impl MembershipHandle<'_> {
     /// Counts the voters other than `without` that are this member, or stably connected to it.
     fn count_connected_voters(self, without: Option<NodeId>) -> usize {
         let engine = self.engine;
-        let is_connected = |id| id == engine.id() || engine.is_stably_connected(id);
+        let is_connected = |id| {
+            (id == engine.id() || engine.is_stably_connected(id))
+                && !engine.raft().has_hung_disk(id)
+        };
         engine.voters().into_iter().filter(|&id| Some(id) != without && is_connected(id)).count()
     }
 

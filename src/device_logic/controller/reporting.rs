@@ -50,7 +50,8 @@ impl Controller {
             self.state_files.update(now, device, self.link.has_synced());
             self.guards.record_off(device, timer);
 
-            let results = device.take_results(self.guards.has_failed(), timer);
+            let cannot_save = self.guards.has_failed() || self.state_files.is_disk_hung;
+            let results = device.take_results(cannot_save, timer);
             if results.is_empty() {
                 continue;
             }
@@ -78,6 +79,11 @@ impl Controller {
     /// [`Effect::Save`](super::Effect::Save) has finished. An error refers to the durable file.
     pub fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
         self.state_files.saved(now, result);
+    }
+
+    /// While the disk is hung, replies do not wait for this board's files.
+    pub fn set_disk_hung(&mut self, is_hung: bool) {
+        self.state_files.is_disk_hung = is_hung;
     }
 
     /// The result of [`Effect::SaveGuards`](super::Effect::SaveGuards).

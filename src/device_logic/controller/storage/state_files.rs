@@ -62,6 +62,8 @@ pub(crate) struct StateFiles {
     changed_at: Option<Duration>,
     not_before: Duration,
     failed_at: Option<Duration>,
+    /// No write will finish soon, so waiting for it is as useless as after a failure.
+    pub(crate) is_disk_hung: bool,
 }
 
 impl StateFiles {
@@ -156,7 +158,7 @@ impl StateFiles {
 
     /// Tells whether the last write of the durable file has failed, at or after this time.
     pub(crate) fn has_failed_since(&self, since: Duration) -> bool {
-        self.failed_at.is_some_and(|at| at >= since)
+        self.is_disk_hung || self.failed_at.is_some_and(|at| at >= since)
     }
 
     /// Starts to write the state files, if either is due. `spend_budget` pays for a write that is

@@ -9,6 +9,7 @@ mod daily_check;
 mod database;
 mod devices;
 mod fixture;
+mod hung_disk;
 mod invited;
 mod random_trials;
 mod released;
