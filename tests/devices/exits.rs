@@ -191,7 +191,7 @@ fn sighup_does_not_stop_the_server() {
 
 #[test]
 #[ignore = "slow"]
-fn a_failed_disk_switches_outputs_off() {
+fn a_failed_disk_triggers_failsafes_and_leaves_the_server_in_control() {
     let mut server = new_server();
     start_with_outputs_on(&mut server);
 
@@ -201,7 +201,8 @@ fn a_failed_disk_switches_outputs_off() {
     let value = "x".repeat(120_000);
     wait::until("a write fails", || !server.cli().run(["put", "key", &value]).is_success());
 
-    assert_eq!(server.wait_for_exit().code(), Some(1));
+    wait::until("the failsafe applies", || current_levels(&server) == "heater=off pump=on lamp=on");
+    assert!(server.terminate().success());
     assert_eq!(current_levels(&server), SAFE_LEVELS);
 }
 

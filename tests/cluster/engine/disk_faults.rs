@@ -17,7 +17,7 @@ use test_support::runtime::eventually;
 use test_support::sim_disk::Faults;
 
 use super::fixture::{
-    SimStorage, get, put, run_until_exit, spawn_put, wait_for_startup_writes, with_opened_member,
+    SimStorage, get, put, spawn_put, wait_for_startup_writes, with_opened_member,
 };
 
 async fn wait_until_writable(member: &Member) {
@@ -146,15 +146,35 @@ async fn put_while_database_is_full(
 }
 
 #[test]
-fn failed_sync_stops_the_member_without_a_response() {
+fn a_failed_sync_ends_all_writing() {
     let storage = SimStorage::new();
-
-    let exit = run_until_exit(storage.open(), async |member| {
-        put(&member, "a", "1").await.unwrap();
+    with_opened_member(storage.open(), async |member| {
+        wait_for_startup_writes(&member).await;
         storage.wal_disk.set_faults(Faults { sync_fails: true, ..Faults::default() });
-        let response = put(&member, "a", "2").await;
-        panic!("the member responded with {response:?}");
-    });
+        assert_eq!(put(&member, "a", "1").await, Err(Error::Timeout), "the outcome is unknown");
 
-    golden::assert_message("fatal error", &exit.unwrap_err().to_string());
+        storage.wal_disk.set_faults(Faults::default());
+        let syncs = storage.wal_disk.counts().syncs;
+        assert_eq!(put(&member, "a", "2").await, Err(Error::NotReady));
+        assert_eq!(member.read_barrier().await, Err(Error::NotReady));
+        assert!(!member.health().has_leader() && !member.health().is_current());
+        assert_eq!(storage.wal_disk.counts().syncs, syncs);
+
+        let condition = member.health().damage_condition().unwrap();
+        golden::assert_message("condition", &condition.to_string());
+    });
+}
+
+#[test]
+fn a_failed_flush_ends_all_writing() {
+    let mut storage = SimStorage::new();
+    storage.options.storage.flush_interval = Duration::from_millis(10);
+    with_opened_member(storage.open(), async |member| {
+        storage.database.set_fault(Some(Fault::Io));
+        eventually("a put fails", async || put(&member, "a", "1").await.is_err()).await;
+
+        storage.database.set_fault(None);
+        assert!(member.health().has_storage_failed());
+        assert_eq!(put(&member, "a", "2").await, Err(Error::NotReady));
+    });
 }

@@ -57,6 +57,10 @@ impl SmallDisk {
         assert!(mount("-o remount,ro", self.path()), "{} stays writable", self.path().display());
     }
 
+    pub fn make_writable(&self) {
+        assert!(mount("-o remount,rw", self.path()), "{} stays read-only", self.path().display());
+    }
+
     /// Fills the disk, except for `spare_bytes`.
     pub fn fill(&self, spare_bytes: u64) {
         let status = rustix::fs::statvfs(self.path()).expect("the disk is mounted");

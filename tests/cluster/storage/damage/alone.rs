@@ -81,15 +81,20 @@ fn the_advice_for_a_damaged_wal_keeps_the_earlier_writes() {
     card.destroy_in_wal("only-in-the-wal");
     let damaged = card.image();
 
-    let error = server.try_start().unwrap_err();
+    server.spawn();
+    let condition = server.wait_for_condition(DAMAGED);
+    let advice = condition["fix"].as_str().unwrap();
+    let refusal = server.cli().fails(advised_command(advice, "wal salvage"));
+    assert_contains(&refusal, "is in use");
+    assert!(server.terminate().success());
     assert!(card.image() == damaged, "the files have changed");
 
     let cli = server.cli().current_dir(server.dir());
-    salvage(&cli, advised_command(&error, "snapshot salvage"));
+    salvage(&cli, advised_command(advice, "snapshot salvage"));
     let export = cli.json(["export", SETTINGS_PREFIX, "--backup", "salvaged.snap"]);
     assert_eq!(export["keys"], json!(settings()));
 
-    salvage(&cli, advised_command(&error, "wal salvage"));
+    salvage(&cli, advised_command(advice, "wal salvage"));
     server.start();
     server.cli().ok("put alarm off");
     assert_eq!(read_local(server.address(), SETTINGS_PREFIX).unwrap(), settings());

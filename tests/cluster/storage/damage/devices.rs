@@ -19,9 +19,9 @@ const CONFIG: &str = "
     devices.lamp = { command = '$DIR/relay lamp' }
     devices.fan = { command = '$DIR/relay fan' }
 ";
-const COLD: &str = "15";
-const WARM: &str = "25";
-const AS_ROOT: &str = "--user=root:secret";
+pub(super) const COLD: &str = "15";
+pub(super) const WARM: &str = "25";
+pub(super) const AS_ROOT: &str = "--user=root:secret";
 
 fn start_with_devices() -> Cluster {
     let cluster = start_cluster_with(|cluster| {
@@ -34,27 +34,27 @@ fn start_with_devices() -> Cluster {
     cluster
 }
 
-fn set_temperature(server: &Server, degrees: &str) {
+pub(super) fn set_temperature(server: &Server, degrees: &str) {
     fs::write(server.path("temp.new"), degrees).unwrap();
     fs::rename(server.path("temp.new"), server.path("temp")).unwrap();
 }
 
 /// Returns the changes of a relay, from its first "on".
-fn switches(server: &Server, output: &str) -> Vec<String> {
+pub(super) fn switches(server: &Server, output: &str) -> Vec<String> {
     let mut levels = recorded_levels(server, output);
     levels.dedup();
     levels.into_iter().skip_while(|level| level == "off").collect()
 }
 
 #[track_caller]
-fn wait_for_heater(server: &Server, expected: &str) {
+pub(super) fn wait_for_heater(server: &Server, expected: &str) {
     wait::until(&format!("the heater is {expected}"), || {
         switches(server, "heater").pop().as_deref() == Some(expected)
     });
 }
 
 #[track_caller]
-fn cycle_thermostat(server: &Server) {
+pub(super) fn cycle_thermostat(server: &Server) {
     for (degrees, level) in [(WARM, "off"), (COLD, "on")] {
         set_temperature(server, degrees);
         wait_for_heater(server, level);

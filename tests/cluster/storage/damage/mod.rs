@@ -8,6 +8,7 @@ mod card;
 mod daily_check;
 mod database;
 mod devices;
+mod failed_storage;
 mod fixture;
 mod hung_disk;
 mod invited;

@@ -3,7 +3,9 @@
 
 #![cfg(all(target_pointer_width = "64", target_endian = "little"))]
 
-use test_support::{Cli, Server, repo_path, require};
+use std::fs;
+
+use test_support::{Cli, Server, assert_contains, repo_path, require};
 
 use super::card::Card;
 use super::fixture::{DAMAGED, assert_never_damaged, check_store};
@@ -48,4 +50,24 @@ fn the_first_check_finds_damage_from_before_the_upgrade() {
     server.spawn();
 
     server.wait_for_condition(DAMAGED);
+}
+
+#[test]
+#[ignore = "needs 4 KiB pages"]
+fn data_that_cannot_be_upgraded_stays_unchanged_while_the_server_reports_why() {
+    let mut server = unpack_sample();
+    let card = Card(server.data_dir());
+    let before = card.image();
+    let obstacle = server.data_dir().join("member.toml.new");
+    fs::create_dir(&obstacle).unwrap();
+
+    server.spawn();
+    let condition = server.wait_for_condition(DAMAGED);
+    assert_contains(condition["details"].as_str().unwrap(), "cannot upgrade the data");
+    assert!(server.terminate().success());
+    assert!(card.image() == before, "the files have changed");
+
+    fs::remove_dir(obstacle).unwrap();
+    server.start();
+    assert_eq!(check_store(server.address()).unwrap()["hash"], RELEASED_HASH);
 }
