@@ -467,6 +467,7 @@ impl Api {
                 Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout,
             ) => Some(health.missing_voters()?.to_string()),
             Some(Error::TooManyRequests) => Some(health.hung_disk_condition()?.to_string()),
+            Some(Error::Corrupt) => Some(health.explain_stale()?.to_string()),
             Some(Error::NoSpace) => health.explain_no_space(),
             _ if error.code == Code::DeadlineExceeded => Some(health.explain_stale()?.to_string()),
             _ => None,

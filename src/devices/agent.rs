@@ -331,7 +331,13 @@ impl DeviceAgent {
         reserve: Option<ReservePurpose>,
     ) {
         let cluster = self.cluster.clone();
+        let is_claim = devices.iter().any(|name| self.controller.is_claiming(name));
         let write = async move {
+            // If this board's revisions were wrong, the claim would succeed only here, and the
+            // client could still withdraw the command.
+            if is_claim {
+                cluster.confirm_results().await?;
+            }
             match reserve {
                 Some(purpose) => cluster.txn_with_reserve(request, purpose).await?,
                 None => cluster.txn(request).await?,

@@ -2,6 +2,7 @@
 //! no threads. It is internal, and its API may change at any time.
 
 pub mod autopilot;
+pub mod comparison;
 pub mod lease;
 pub mod raft;
 pub mod replica;

@@ -36,6 +36,7 @@ const LAYERS: &[LayeredDir] = &[
             &["raft", "lease", "watch", "autopilot"],
             &["wal", "store"],
             &["replica", "snapshot"],
+            &["comparison"],
         ],
     },
     LayeredDir {

@@ -79,6 +79,7 @@ codes! {
         DISK_HUNG = "disk-hung",
         MAP_FULL = "map-full",
         STORAGE_DAMAGED = "storage-damaged",
+        DATA_CONFLICT = "data-conflict",
         BOARD_STALLED = "board-stalled",
         ALARM_NOSPACE = "alarm-nospace",
         ALARM_CORRUPT = "alarm-corrupt",
@@ -217,6 +218,7 @@ impl Condition {
             CATCHING_UP,
             STORAGE_ROLLED_BACK,
             STORAGE_DAMAGED,
+            DATA_CONFLICT,
         ])
     }
 

@@ -7,6 +7,7 @@
 //! - `view`: read the member's current state
 //! - `controls`: change the member's local state
 //! - `connections`: inspect the connections to peers
+//! - `comparison`: compare data with other members
 //! - `waiting`: wait until a condition holds
 //! - `lifecycle`: start and stop
 //!
@@ -23,8 +24,8 @@
 //! - `Options` bounds memory use, regardless of what clients do.
 
 mod block_on;
-mod checksums;
 mod clock;
+mod comparison;
 mod connections;
 mod controls;
 mod event_loop;
@@ -50,9 +51,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use solder_base::budget::Budget;
+use solder_base::types::Revision;
 use solder_peer::Peers;
 use solder_raft_store::store::HotKeys;
 
+pub(crate) use self::comparison::DataStatement;
 pub(crate) use self::connections::NoPeers;
 use self::lifecycle::Lifecycle;
 pub use self::messages::{Applied, FatalError};
@@ -82,7 +85,7 @@ use crate::board::repair_log::RepairLog;
 use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
 use crate::threads::oneshot::Slot;
-use crate::threads::reports::{Compaction, ReportInbox};
+use crate::threads::reports::ReportInbox;
 
 /// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them
 /// any faster.
@@ -119,7 +122,7 @@ pub(crate) struct Engine {
     peers: RefCell<Option<Peers>>,
     rpcs: RefCell<PeerRpcs>,
     /// The compaction at which to compare checksums next. A newer request replaces an older one.
-    next_comparison: Rc<Slot<Compaction>>,
+    next_comparison: Rc<Slot<Revision>>,
     /// Keeps the directory locked as long as any part of the member exists.
     dir: DataDir,
 }

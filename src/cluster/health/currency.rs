@@ -36,7 +36,7 @@ impl Health {
     pub fn current_at(&self) -> Instant {
         let doubts = [
             self.currency.borrow().unconfirmed_since,
-            self.engine.repairing_since(),
+            self.engine.repairing_since(), self.engine.disputed_since(),
             self.engine.disk_hung_since(),
         ];
         doubts.into_iter().flatten().min().unwrap_or_else(Instant::now)
@@ -48,9 +48,9 @@ impl Health {
     /// A follower is current if it knows a leader, has disk space, is not receiving a copy of the
     /// store (catching up), has not lost acknowledged writes (rolled back), and has no overdue
     /// check. A leader lacks no entries, so it is current unless it fails to apply them.
-    /// No member is current while its disk is hung or its store is damaged.
+    /// No member is current while its disk is hung or its store is damaged or in conflict.
     pub fn is_current(&self) -> bool {
-        if self.engine.disk_hung_since().is_some() || self.is_repairing() {
+        if self.engine.disk_hung_since().is_some() || self.is_repairing() || self.engine.is_in_conflict() {
             return false;
         }
         if self.engine.is_leader() {
@@ -151,6 +151,7 @@ impl Health {
     pub(super) fn stall_condition(&self) -> Option<Condition> {
         let has_known_cause = !self.engine.has_disk_space()
             || self.engine.raft().is_rolled_back()
+            || self.engine.is_in_conflict()
             || self.check_intact().is_err();
         if !self.is_stalled() || has_known_cause {
             return None;

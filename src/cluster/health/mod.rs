@@ -7,6 +7,7 @@
 //! `Health` only observes. It feeds the engine's events to one detector per file, and nothing in
 //! the engine depends on what they find.
 
+mod conflict;
 mod currency;
 mod damage;
 mod disk;
@@ -69,6 +70,7 @@ pub struct Health {
     split: RefCell<SplitDetector>,
     currency: RefCell<Currency>,
     damage: RefCell<DamageReports>,
+    logged_conflict_fix: RefCell<Option<String>>,
     /// The tasks that wait for a storage failure.
     failure_waiters: Waiters,
     timeouts: RefCell<TimeoutAdvisor>,
@@ -86,6 +88,7 @@ impl Health {
             split: RefCell::default(),
             currency: RefCell::default(),
             damage: RefCell::default(),
+            logged_conflict_fix: RefCell::default(),
             failure_waiters: Waiters::default(),
             timeouts: RefCell::new(TimeoutAdvisor::new()),
         }
@@ -120,6 +123,7 @@ impl Health {
         self.disk.borrow_mut().log_quota(&self.engine);
         self.measure_stall(now);
         self.remind_of_damage();
+        self.log_conflict();
         self.split.borrow_mut().forget_silent_boards(now);
         self.warn_without_leader(now);
     }
@@ -191,6 +195,7 @@ impl Health {
     fn own_conditions(&self) -> Vec<Condition> {
         let engine = &self.engine;
         let detected = [
+            self.conflict_condition(),
             self.damage_condition(),
             self.repaired_condition(),
             disk::full_condition(engine),
@@ -212,6 +217,7 @@ impl Health {
     pub fn explain_blocked(&self) -> Option<Condition> {
         damage::store_condition(&self.engine)
             .or_else(|| self.hung_disk_condition())
+            .or_else(|| self.conflict_condition())
             .or_else(|| self.explain_no_leader())
             .or_else(|| self.engine.formation_condition())
             .or_else(|| self.explain_stale())

@@ -123,6 +123,11 @@ impl Health {
             return Some(departure);
         }
 
+        if self.engine.raft().has_history_conflict() {
+            let details = format!("{NO_LEADER}: the boards have conflicting data");
+            let fix = "follow the advice for `data-conflict` in `solder status`";
+            return Some(conditions::NO_LEADER.with(details, fix));
+        }
         if self.engine.voters().is_empty() {
             return None;
         }

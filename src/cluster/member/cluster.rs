@@ -205,6 +205,12 @@ impl Cluster {
         self.member.health().has_storage_failed()
     }
 
+    /// Compares the results of all applied entries with another member's results now, in one round
+    /// trip. Fails if they are in doubt. Succeeds if no other member is able to compare them.
+    pub async fn confirm_results(&self) -> Result<(), Error> {
+        Box::pin(self.member.confirm_results()).await
+    }
+
     pub fn current_at(&self) -> Instant {
         self.member.health().current_at()
     }

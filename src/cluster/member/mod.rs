@@ -12,6 +12,7 @@ mod board_calls;
 mod client_urls;
 mod cluster;
 mod compactor;
+mod comparisons;
 mod credential_source;
 mod cut_off_learners;
 mod full_map;

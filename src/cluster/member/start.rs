@@ -44,6 +44,7 @@ impl OpenedMember {
         member.engine.deliver_events(|event| member.modules.handle_event(&member.engine, event));
         client_urls::initialize(&member);
         member.serve_absences();
+        member.serve_comparisons();
         member.serve_credentials();
         member.serve_links();
         member.serve_store_reports();
@@ -93,6 +94,7 @@ impl Member {
         self.engine
             .serve_peer_requests(|from, request| self.handle_peer_request(from, request))
             .or(self.engine.compute_checksums())
+            .or(Box::pin(self.compare_data()))
             .or(self.engine.watch_quota())
             .or(self.collect_limits())
             .or(self.recover_from_full_map())

@@ -25,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct StoreReport {
     pub(super) used_bytes: u64,
     limits: StoreLimits,
-    /// The store is damaged, is being copied, or has lost writes.
+    /// The store is damaged or in conflict, is being copied, or has lost writes.
     #[serde(default)]
     pub(super) is_incomplete: bool,
 }
@@ -37,7 +37,7 @@ impl Member {
         self.board_calls().serve_topic(TOPIC, move |()| {
             let node = engine.raft();
             let is_incomplete =
-                engine.check_intact().is_err() || node.is_catching_up() || node.is_rolled_back();
+                engine.check_intact().is_err() || engine.is_in_conflict() || node.is_catching_up() || node.is_rolled_back();
             ready(Some(StoreReport { used_bytes: engine.store_bytes(), limits, is_incomplete }))
         });
     }

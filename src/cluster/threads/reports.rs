@@ -112,15 +112,6 @@ pub(crate) enum ThreadError {
     Panicked { thread: &'static str },
 }
 
-/// An applied compaction.
-pub(crate) struct Compaction {
-    pub(crate) entry: EntryId,
-    /// The checksum of everything that was applied up to `entry`.
-    pub(crate) hash: u32,
-    /// The compacted revision.
-    pub(crate) revision: Revision,
-}
-
 /// The effects of a batch of applied entries, and the state of the store after it.
 pub(crate) struct AppliedReport {
     /// The index of the last applied entry.
@@ -142,7 +133,10 @@ pub(crate) struct AppliedReport {
     pub(crate) leases: Vec<LeaseChange>,
     /// All leases, if the whole store was replaced.
     pub(crate) all_leases: Option<Vec<(LeaseId, Lease)>>,
-    pub(crate) compactions: Vec<Compaction>,
+    /// The compacted revision, if one of these entries was a compaction.
+    pub(crate) compaction: Option<Revision>,
+    /// `Store::state_hash` after each entry.
+    pub(crate) checksums: Vec<(EntryId, u32)>,
     /// The changes that watchers are interested in.
     pub(crate) watch_events: EventBatch,
     /// All alarms, if they may have changed.

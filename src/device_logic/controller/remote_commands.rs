@@ -44,6 +44,11 @@ const MISSING_NAME_BYTES_MAX: usize = 128;
 const DUPLICATES_MAX: usize = 15;
 
 impl Controller {
+    /// Tells whether a report of this device claims a command.
+    pub fn is_claiming(&self, name: &str) -> bool {
+        self.devices.get(name).is_some_and(|device| device.is_claiming())
+    }
+
     /// Starts a command whose claim has succeeded, or processes a new command in `set`.
     pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, timing: Timing) {
         let revision = self.keys.device(name).revision(KeyPart::Set);

@@ -205,7 +205,14 @@ impl Gateway<'_> {
                     };
                     command.withdrawn(withdrawal.unwrap_or(Withdrawal::Failed))
                 }
-                NextStep::ReportWithdrawn => return Err(OfflineError::Withdrawn { board }.into()),
+                NextStep::ReportWithdrawn => {
+                    // If this board's revisions were wrong, the withdrawal has succeeded only here.
+                    // A repair since then has ended the watch.
+                    if reports.is_some() && self.cluster().confirm_results().await.is_ok() {
+                        return Err(OfflineError::Withdrawn { board }.into());
+                    }
+                    NextStep::ReportUnconfirmed
+                }
                 NextStep::ReportUnconfirmed => return Err(Uncertainty::NoAnswer { board }.into()),
             }
         }

@@ -1,4 +1,4 @@
-//! Computes the checksum of all keys, for comparison with other members (`engine::checksums`).
+//! Computes the checksum of all keys, for comparison with other members.
 //!
 //! The keys are read in slices, so that writes can be applied in between. A *pin* keeps compaction
 //! from removing the revision in the meantime.
@@ -11,15 +11,13 @@ use solder_raft_store::store::{CheckSource, RevisionHash};
 
 use super::range::SLICE_LIMITS;
 use crate::engine::Engine;
-use crate::threads::reports::Compaction;
 
 impl Engine {
     /// A background task that computes the checksum of all keys after each compaction. That also
-    /// checks the store, so both checksums wait for it: a damaged member must not be compared.
+    /// checks the store, so a damaged member is never compared.
     pub(crate) async fn compute_checksums(self: &Rc<Self>) {
         loop {
-            let Compaction { entry, hash: applied_hash, revision } =
-                self.next_comparison.get().await;
+            let revision = self.next_comparison.get().await;
             if !self.has_others() {
                 // The store thread acts on any damage.
                 let _ = self.check_store(CheckSource::Cache).await;
@@ -29,10 +27,7 @@ impl Engine {
             match self.hash_kv(revision).await {
                 Ok(RevisionHash { hash, revision, compact_revision: compacted }) => {
                     let subject = DigestScope::Keys { revision, compacted };
-                    self.with_state(|state| {
-                        state.broadcast_checksum(DigestScope::Applied(entry), applied_hash);
-                        state.broadcast_checksum(subject, hash);
-                    });
+                    self.with_state(|state| state.record_key_checksum(subject, hash));
                     self.schedule_turn();
                 }
                 Err(error) => {

@@ -77,6 +77,7 @@ impl Engine {
 
     async fn call_lessor(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
         self.check_intact()?;
+        self.state().check_no_conflict()?;
         self.call_leader(request).await
     }
 

@@ -121,6 +121,7 @@ impl Engine {
         command: &Command,
         data: Bytes,
     ) -> Result<Applied, Error> {
+        self.state().check_no_conflict()?;
         store::check(command)?;
         if data.len() > limits::COMMAND_BYTES_MAX || command.level() == Command::LARGE_LEVEL {
             // Boxed, because few commands are large.

@@ -48,6 +48,7 @@ impl Engine {
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
+        self.state().check_no_conflict()?;
 
         let (query, reply) = oneshot::query(work);
         self.submit(EngineRequest::Read(query));
@@ -75,6 +76,7 @@ impl Engine {
 
     /// Waits until everything that was acknowledged before this call can be read here.
     pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+        self.state().check_no_conflict()?;
         self.request(EngineRequest::Barrier).await
     }
 

@@ -10,16 +10,16 @@
 //! A member is *needed* if there is no quorum without it. A member with a full disk that is not
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
 //! store reaches a voter's quota (see `quotas`), until an operator or `quota_recovery` clears it.
-//! CORRUPT is raised when no majority of the voters has the same checksum.
+//! CORRUPT is raised when the members' keys differ at a compaction, and nothing shows who is right.
+//! Only operators and older versions raise it for one member, which then rejects all requests.
 
 use std::mem;
 
-use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId, Revision};
 
 use super::EngineState;
-use crate::engine::checksums::Checksums;
 use crate::engine::quota::Reserve;
-use crate::threads::reports::{AppliedReport, Compaction, DatabaseSpace};
+use crate::threads::reports::{AppliedReport, DatabaseSpace};
 
 /// Takes the place of a member in a CORRUPT alarm if no majority agrees on the data.
 pub(super) const WHOLE_CLUSTER: NodeId = NodeId(0);
@@ -34,11 +34,10 @@ pub(crate) struct AlarmState {
     pub(super) is_for_full_disk: bool,
     /// The voter for whose quota this member has raised the current alarm.
     raised_for_quota_of: Option<NodeId>,
-    pub(super) checksums: Checksums,
     /// A CORRUPT alarm names this member, so it refuses all requests.
     pub(crate) is_corrupt: bool,
     /// The compaction at which the members' checksums are to be compared.
-    pub(crate) next_comparison: Option<Compaction>,
+    pub(crate) next_comparison: Option<Revision>,
 }
 
 impl AlarmState {
@@ -195,6 +194,26 @@ impl EngineState {
 
         self.alarms.is_proposed = false;
         self.maybe_propose_alarm();
+    }
+
+    /// Called when the alarms may have changed. An alarm about this member survives restarts until
+    /// an operator clears it, or until the store has been replaced.
+    pub(crate) fn apply_corrupt_alarm(&mut self, alarms_before: &[(NodeId, AlarmKind)]) {
+        let own_alarm = (self.id(), AlarmKind::Corrupt);
+        let had_alarm = alarms_before.contains(&own_alarm);
+        let has_alarm = self.alarms.active.contains(&own_alarm);
+
+        if had_alarm && !has_alarm {
+            self.alarms.is_corrupt = false;
+        }
+
+        // A sole member has the only copy of the data, so it keeps serving.
+        let is_new_alarm = has_alarm && !had_alarm;
+        if is_new_alarm && self.has_others() && !self.alarms.is_corrupt {
+            log::error!("this member rejects all requests, because a CORRUPT alarm names it");
+            self.alarms.is_corrupt = true;
+            self.watches.wake_all();
+        }
     }
 
     /// The active alarms, including those that the leader cannot commit because full disks block

@@ -154,6 +154,10 @@ impl EngineState {
         if self.is_repairing() {
             return self.promote_successor(now);
         }
+        // A member that an operator has stopped may have the copy to keep.
+        if self.is_in_conflict() {
+            return;
+        }
 
         let is_formed = self.member_table.cluster.forming == Forming::Done;
         if !is_formed {

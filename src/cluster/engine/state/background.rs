@@ -24,8 +24,8 @@ impl EngineState {
     pub(super) fn drive_leases(&mut self) {
         // The lessor is promoted only after a linearizable read has confirmed this member's
         // leadership.
-        // A damaged leader cannot renew leases, so it must not expire them.
-        let term = self.leader_term().filter(|_| !self.is_repairing());
+        // A leader that is damaged or in conflict cannot renew leases, so it must not expire them.
+        let term = self.leader_term().filter(|_| !self.is_repairing() && !self.is_in_conflict());
         let needs_barrier = self.leases.set_leader_term(term);
         if needs_barrier {
             self.submit_read(RequestWaiter::LeaseBarrier);

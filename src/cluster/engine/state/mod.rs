@@ -16,8 +16,8 @@ mod alarms;
 pub(crate) mod autopilot;
 mod background;
 mod ca_key;
+mod conflict;
 mod connectivity;
-mod corruption;
 mod eviction;
 mod failure;
 mod formation;
@@ -59,6 +59,7 @@ use solder_raft_store::store::Store;
 
 use self::alarms::AlarmState;
 use self::autopilot::AutopilotState;
+use self::conflict::ConflictState;
 pub(super) use self::names::command_name;
 use self::peers::PeerState;
 use self::requests::{RequestWaiter, Requests};
@@ -92,6 +93,7 @@ pub(super) struct EngineState {
     peers: PeerState,
     autopilot: AutopilotState,
     pub(super) alarms: AlarmState,
+    pub(super) conflict: ConflictState,
     pub(super) metrics: MemberMetrics,
     pub(super) inbox: EngineInput,
     pub(super) outbox: Outbox,
@@ -174,6 +176,7 @@ impl EngineState {
             peers: PeerState::new(node.membership().clone(), now),
             autopilot: AutopilotState::new(node.membership().voters.contains(&node.id())),
             alarms: AlarmState::new(store.alarms().collect()),
+            conflict: ConflictState::new(store),
             metrics,
             inbox: EngineInput::default(),
             outbox: Outbox::default(),
@@ -292,6 +295,7 @@ impl EngineState {
         self.request_due_recheck(now);
         self.step(Event::Tick);
         self.expire_deferred(now);
+        self.update_conflict(now);
 
         if is_due(Some(self.storage.last_ping), PING_INTERVAL, now) {
             self.storage.last_ping = now;

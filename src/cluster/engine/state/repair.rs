@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::{NodeId, Revision};
 use solder_raft_store::autopilot::MembershipStep;
+use solder_raft_store::comparison::Comparison;
 use solder_raft_store::replica::Event;
 
 use super::EngineState;
 use super::recheck::RecheckSchedule;
 use crate::engine::EngineEvent;
-use crate::engine::checksums::Checksums;
 use crate::engine::revision_times::RevisionTimes;
 
 /// This many repairs start immediately. The delay before further repairs doubles within the limits,
@@ -59,7 +59,7 @@ impl EngineState {
 
     pub(crate) fn stop_serving(&mut self) {
         self.storage.repair.since.get_or_insert_with(Instant::now);
-        self.alarms.checksums = Checksums::default();
+        self.conflict.comparison = Comparison::default();
         self.watches.wake_all();
     }
 

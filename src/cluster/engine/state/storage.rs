@@ -239,6 +239,7 @@ impl EngineState {
     /// Updates the engine's copies of the store's state from a batch of applied entries.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
         self.record_apply_metrics(&report);
+        self.record_checksums(&report);
         self.record_size(report.size);
         if report.alarms.is_some() {
             // Growth before an alarm or a copy of the store must not count against later writes.
@@ -262,7 +263,7 @@ impl EngineState {
             self.update_access_rows(rows);
         }
         // Each compaction checks the store, and members then compare their checksums.
-        if let Some(compaction) = report.compactions.pop() {
+        if let Some(compaction) = report.compaction {
             self.alarms.next_comparison = Some(compaction);
         }
 

@@ -9,14 +9,14 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use solder_base::types::{
-    Command, Entry, Index, OpOutcome, Outcome, Payload, ProposalId, Revision, pause_point,
+    Command, Entry, EntryId, Index, OpOutcome, Outcome, Payload, ProposalId, Revision, pause_point,
 };
 use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::store::{ApplyStatus, StoreError};
 
 use super::{OrderedJob, StoreThread};
 use crate::threads::operation_counts::OperationCounts;
-use crate::threads::reports::{AppliedReport, Compaction, StoreSize, ThreadReport};
+use crate::threads::reports::{AppliedReport, StoreSize, ThreadReport};
 use crate::threads::token_feed::TokenRow;
 
 /// The results of applying some entries.
@@ -27,7 +27,8 @@ struct AppliedBatch {
     /// The oldest revision that the outcomes refer to.
     pin: Option<Revision>,
     leases: Vec<LeaseChange>,
-    compactions: Vec<Compaction>,
+    compaction: Option<Revision>,
+    checksums: Vec<(EntryId, u32)>,
     operations: OperationCounts,
     /// This flag and the next two say that the alarms, the member table or the access tokens may
     /// have changed.
@@ -131,6 +132,7 @@ impl StoreThread {
 
         self.work.long_command.on_done(&self.store, Instant::now());
         batch.entries += 1;
+        batch.checksums.push((entry.id, self.store.state_hash()));
         self.flush.on_applied(entry);
 
         if let Payload::Command { id, .. } | Payload::Membership { id, .. } = entry.payload {
@@ -160,11 +162,7 @@ impl StoreThread {
 
         batch.operations.record(outcome);
         match outcome {
-            Outcome::Compacted { .. } => batch.compactions.push(Compaction {
-                entry: self.store.applied(),
-                hash: self.store.state_hash(),
-                revision: self.store.compacted(),
-            }),
+            Outcome::Compacted { .. } => batch.compaction = Some(self.store.compacted()),
             Outcome::Alarm { .. } => batch.alarms_changed = true,
             Outcome::ClusterChanged { .. } => batch.members_changed = true,
             _ => {}
@@ -179,6 +177,7 @@ impl StoreThread {
             members_changed: true,
             tokens_changed: true,
             replaced: true,
+            checksums: vec![(self.store.applied(), self.store.state_hash())],
             ..Default::default()
         };
         self.report_applied(batch, now, now)
@@ -219,7 +218,8 @@ impl StoreThread {
             took,
             entries: batch.entries,
             leases: batch.leases,
-            compactions: batch.compactions,
+            compaction: batch.compaction,
+ checksums: batch.checksums,
             all_leases,
             watch_events,
             alarms,

@@ -17,7 +17,7 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::system::act_as_owner;
 use solder_client::client::ClientError;
-use solder_client::rpc::conditions::CLUSTER_REPLACED;
+use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT};
 use solder_cluster::startup::{Predecessor, Recovery};
 use solder_cluster::{board, startup};
 use solder_config::Settings;
@@ -81,7 +81,8 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
         return Err(CliError::other(replaced).with_code(ErrorCode::Rejected));
     }
 
-    check_recoverable(&probe, args.yes)?;
+    let is_in_conflict = conditions.iter().any(|condition| condition.is(DATA_CONFLICT));
+    check_recoverable(&probe, is_in_conflict, args.yes)?;
     print_probe(&probe);
     if !args.yes {
         confirm_boards_are_off()?;
@@ -89,7 +90,7 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     let choice = tokens::prompt_before_recovery(args.accesses.clone(), &settings.data_dir)?;
     if !args.yes {
         // A board may have come back while the user was thinking.
-        check_recoverable(&block_on(prober.probe())?, false)?;
+        check_recoverable(&block_on(prober.probe())?, is_in_conflict, false)?;
     }
 
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
@@ -158,7 +159,7 @@ fn confirm_boards_are_off() -> CliResult {
 /// Refuses if recovery is not needed, or would discard newer data on a reachable board. Also
 /// refuses if another board has been recovered already. Newer data is an obstacle only if
 /// `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards and decides.
-fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
+fn check_recoverable(probe: &ClusterProbe, is_in_conflict: bool, is_unattended: bool) -> CliResult {
     let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
 
@@ -170,6 +171,11 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
              --fresh` here"
         ))
         .with_code(ErrorCode::Rejected));
+    }
+
+    // Even the only voter cannot serve during a conflict.
+    if is_in_conflict && online().next().is_none() {
+        return Ok(());
     }
 
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
