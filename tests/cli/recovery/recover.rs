@@ -5,6 +5,8 @@
 //! so the second of two boards is a *learner*, which has all data but does not vote. A *condition*
 //! is a problem that `solder status` reports.
 
+use std::fs;
+
 use test_support::{Service, assert_contains, golden};
 
 use super::{
@@ -12,6 +14,7 @@ use super::{
     wait_for_healthy_status,
 };
 use crate::cli::inspect::{current_revision, line_containing};
+use crate::cluster::helpers::copy_dir;
 
 /// Runs `solder recover --yes`, which must succeed. Returns the notes on its standard error.
 #[track_caller]
@@ -109,6 +112,38 @@ fn assert_old_voter_rejoins_only_with_fresh(kitchen: &Service, hall: &Service) {
     assert_eq!(current_revision(&kitchen.cli()), current_revision(&hall.cli()));
     wait_for_healthy_status(hall);
     wait_for_healthy_status(kitchen);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_only_voter_is_recovered_if_it_has_the_most_writes_in_a_conflict() {
+    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+    kitchen.systemctl("stop");
+    copy_dir(&kitchen.path("data"), &kitchen.path("image"));
+    kitchen.systemctl("restart");
+    hall.cli().retry("put k lost");
+
+    hall.systemctl("stop");
+    kitchen.systemctl("stop");
+    fs::remove_dir_all(kitchen.path("data")).unwrap();
+    fs::rename(kitchen.path("image"), kitchen.path("data")).unwrap();
+    kitchen.systemctl("restart");
+    for _ in 0..10 {
+        kitchen.cli().retry("put k kept");
+    }
+
+    hall.systemctl("restart");
+    for board in [&kitchen, &hall] {
+        wait_for_condition(board, "data-conflict");
+        assert_contains(&board.cli().fails("put k v --command-timeout=1s"), "`sudo solder recover` on kitchen");
+    }
+
+    hall.systemctl("stop");
+    recover(&kitchen);
+    hall.cli().ok(["join", "--fresh", &invite(&kitchen)]);
+
+    assert_eq!(value_of(&hall, "k"), "kept");
+    wait_for_healthy_status(&kitchen);
 }
 
 #[test]

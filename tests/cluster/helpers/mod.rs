@@ -3,6 +3,7 @@
 //! A `Cluster` from that crate runs each member as a real server process. Test servers run their
 //! long waits three times faster, and `scaled` converts a duration to match.
 
+pub(crate) mod conflicts;
 pub(crate) mod disks;
 pub(crate) mod errors;
 pub(crate) mod messages;

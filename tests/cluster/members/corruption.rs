@@ -1,5 +1,5 @@
-//! Members compare a hash of their data after each compaction. That finds a member whose store is
-//! wrong but passes its own check, as after a bit flip in RAM.
+//! Members compare the results of their entries. That finds a member whose store is wrong but passes
+//! its own check, as after a bit flip in RAM.
 //!
 //! `storage/damage` tests the damage that a member finds by itself.
 
@@ -12,6 +12,7 @@ use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
 use test_support::client::b64;
 use test_support::{Cluster, require, wait};
 
+use crate::cluster::helpers::conflicts::{follow_advice, wait_for_advice};
 use crate::cluster::helpers::errors::CORRUPT;
 use crate::cluster::helpers::requests::post;
 use crate::cluster::helpers::{local_value, wait_for_local_value};
@@ -19,15 +20,21 @@ use crate::cluster::helpers::{local_value, wait_for_local_value};
 const HEALTHY: usize = 0;
 const DIVERGED: usize = 1;
 
-/// Starts a cluster in which `key` is "right", except that `DIVERGED` has applied "wrong".
-fn start_diverged_cluster(voters: usize) -> Cluster {
+/// Returns a cluster in which `key` is "right". `DIVERGED` has applied "wrong", and is stopped.
+fn diverged_cluster(voters: usize, learners: usize) -> Cluster {
     require::solder();
     let mut cluster = Cluster::with_voters(voters);
+    for _ in 0..learners {
+        cluster.join_learner();
+    }
+    cluster.put(HEALTHY, "key", "old");
+    wait_for_local_value(&cluster, DIVERGED, "key", "old");
+
     let database = cluster.data_dir(DIVERGED).join("db/data.mdb");
     cluster.stop(DIVERGED);
     let before_put = fs::read(&database).unwrap();
 
-    cluster.start_all();
+    cluster.spawn(DIVERGED);
     cluster.put(HEALTHY, "key", "right");
     wait_for_local_value(&cluster, DIVERGED, "key", "right");
     cluster.stop(DIVERGED);
@@ -35,9 +42,6 @@ fn start_diverged_cluster(voters: usize) -> Cluster {
     let last = Store::open(open_database(&cluster), Options::default()).unwrap().applied();
     fs::write(&database, before_put).unwrap();
     apply_wrong_put(open_database(&cluster), last);
-
-    cluster.start_all();
-    wait_for_local_value(&cluster, DIVERGED, "key", "wrong");
     cluster
 }
 
@@ -67,16 +71,10 @@ fn compact(cluster: &Cluster, member: usize, revision: i64) {
     post(cluster.address(member), "/v3/kv/compaction", &request).ok();
 }
 
-#[test]
-#[ignore = "slow"]
-fn member_that_differs_from_the_majority_is_repaired_and_keeps_its_old_database() {
-    let cluster = start_diverged_cluster(3);
-    cluster.move_leader_to(DIVERGED);
-
-    compact(&cluster, HEALTHY, cluster.wait_for_status(HEALTHY).revision);
-
+#[track_caller]
+fn assert_outvoted(cluster: &Cluster) {
     cluster.server(DIVERGED).wait_for_condition("storage-repaired");
-    wait_for_local_value(&cluster, DIVERGED, "key", "right");
+    wait_for_local_value(cluster, DIVERGED, "key", "right");
     cluster.put(DIVERGED, "later", "1");
     assert_eq!(cluster.call(HEALTHY, "/v3/maintenance/alarm", &json!({})).get("alarms"), None);
     assert!(cluster.data_dir(DIVERGED).join("db/data.mdb.damaged").exists());
@@ -84,17 +82,49 @@ fn member_that_differs_from_the_majority_is_repaired_and_keeps_its_old_database(
 
 #[test]
 #[ignore = "slow"]
-fn without_a_majority_writes_stop_and_both_versions_remain() {
-    let cluster = start_diverged_cluster(2);
+fn member_that_differs_from_the_majority_is_repaired_and_keeps_its_old_database() {
+    let mut cluster = diverged_cluster(3, 0);
 
-    compact(&cluster, HEALTHY, cluster.wait_for_status(HEALTHY).revision);
+    cluster.spawn(DIVERGED);
 
-    let put = json!({"key": b64(b"later")});
-    for (member, value) in [(HEALTHY, "right"), (DIVERGED, "wrong")] {
+    assert_outvoted(&cluster);
+}
+
+#[test]
+#[ignore = "slow"]
+fn learner_that_returns_decides_between_two_voters() {
+    let mut cluster = diverged_cluster(2, 1);
+    let learner = 2;
+    cluster.stop(learner);
+    cluster.spawn(DIVERGED);
+    cluster.server(HEALTHY).wait_for_condition("data-conflict");
+
+    cluster.spawn(learner);
+
+    assert_outvoted(&cluster);
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_against_one_stops_writes_and_keeps_both_versions() {
+    for (voters, learners) in [(1, 1), (2, 0)] {
+        let mut cluster = diverged_cluster(voters, learners);
+
+        cluster.spawn(DIVERGED);
+
+        let keeper = wait_for_advice(&cluster, &cluster.all());
+        let put = json!({"key": b64(b"later")});
         wait::until("writes are rejected", || {
-            post(cluster.address(member), "/v3/kv/put", &put).error() == CORRUPT
+            post(cluster.address(HEALTHY), "/v3/kv/put", &put).error() == CORRUPT
         });
-        assert_eq!(local_value(&cluster, member, "key").as_deref(), Some(value));
+        for (member, value) in [(HEALTHY, "right"), (DIVERGED, "wrong")] {
+            assert_eq!(local_value(&cluster, member, "key").as_deref(), Some(value));
+            assert_eq!(cluster.server(member).metric("solder_current"), Some(0.0));
+        }
+
+        let kept = local_value(&cluster, keeper, "key");
+        let rejoined = follow_advice(&mut cluster, keeper);
+        assert_eq!(cluster.value(rejoined, "key"), kept);
     }
 }
 

@@ -1,0 +1,121 @@
+//! A quorum loses its last writes, which another board still has. No board may serve as if nothing
+//! had happened, and the printed advice must keep those writes.
+
+use std::fs;
+
+use test_support::{Cluster, require, wait};
+
+use super::card::{self, BLOCK_BYTES};
+use super::fixture::{card_of, read_local};
+use crate::cluster::helpers::conflicts::{follow_advice, wait_for_advice};
+use crate::cluster::helpers::{local_value, wait_for_local_value};
+use crate::devices::fixture::{install_recording_relay, recorded_levels, set_config};
+
+const VOTER: usize = 0;
+const LEARNER: usize = 1;
+
+const LATE_WRITES: usize = 10;
+const FIRST_LATE_KEY: &str = "late/0";
+
+const PUMP: &str =
+    "devices.pump = { command = '$DIR/relay pump', failsafe = 'off', failsafe-after = '3s' }";
+
+fn start_two_boards() -> Cluster {
+    require::solder();
+    let mut cluster = Cluster::with_voters(1);
+    cluster.join_learner();
+    cluster
+}
+
+fn write_late_keys(cluster: &Cluster) {
+    for number in 0..LATE_WRITES {
+        let key = format!("late/{number}");
+        cluster.put(0, &key, "1");
+        for member in cluster.all() {
+            wait_for_local_value(cluster, member, &key, "1");
+        }
+    }
+}
+
+/// Cuts the power of a board whose SD card has not stored the late keys.
+fn lose_late_keys(cluster: &mut Cluster, member: usize) {
+    cluster.kill(member);
+    for segment in card_of(cluster, member).wal_segments() {
+        if let Some(offset) = card::find(&segment, FIRST_LATE_KEY).first() {
+            let start = offset - offset % BLOCK_BYTES;
+            let end = fs::metadata(&segment).unwrap().len() as usize;
+            card::overwrite(&segment, start, &vec![0; end - start]);
+        }
+    }
+}
+
+#[track_caller]
+fn assert_advice_keeps_late_keys(cluster: &mut Cluster, intact: usize) {
+    wait_for_advice(cluster, &[intact]);
+    assert_eq!(read_local(cluster.address(intact), "late/").unwrap().len(), LATE_WRITES);
+
+    let rejoined = follow_advice(cluster, intact);
+    assert_eq!(read_local(cluster.address(rejoined), "late/").unwrap().len(), LATE_WRITES);
+}
+
+#[test]
+#[ignore = "slow"]
+fn learner_keeps_the_writes_that_the_only_voter_has_lost_and_stops_its_pump() {
+    let mut cluster = start_two_boards();
+    cluster.stop(LEARNER);
+    install_recording_relay(cluster.server(LEARNER));
+    set_config(cluster.server_mut(LEARNER), PUMP);
+    cluster.spawn(LEARNER);
+    cluster.cli(VOTER).retry("gpio set m1/pump on");
+    write_late_keys(&cluster);
+
+    lose_late_keys(&mut cluster, VOTER);
+    cluster.spawn(VOTER);
+
+    wait::until("the failsafe stops the pump", || {
+        recorded_levels(cluster.server(LEARNER), "pump").pop().as_deref() == Some("off")
+    });
+    assert_advice_keeps_late_keys(&mut cluster, LEARNER);
+}
+
+#[test]
+#[ignore = "slow"]
+fn learner_keeps_the_writes_that_a_salvage_has_given_up() {
+    let mut cluster = start_two_boards();
+    write_late_keys(&cluster);
+    cluster.kill(VOTER);
+    cluster.stop(LEARNER);
+
+    card_of(&cluster, VOTER).destroy_in_wal(FIRST_LATE_KEY);
+    let dir = cluster.data_dir(VOTER);
+    cluster.cli(VOTER).ok(["wal", "salvage", dir.to_str().unwrap(), "--give-up"]);
+    cluster.spawn(VOTER);
+    cluster.put(VOTER, "door", "locked");
+    cluster.spawn(LEARNER);
+
+    cluster.server(VOTER).wait_for_condition("data-conflict");
+    assert!(cluster.client(VOTER).put(b"door", b"open").is_err());
+    assert_eq!(local_value(&cluster, VOTER, "door").as_deref(), Some("locked"));
+    assert_advice_keeps_late_keys(&mut cluster, LEARNER);
+}
+
+#[test]
+#[ignore = "slow"]
+fn two_voters_that_have_lost_writes_do_not_outvote_a_third_that_boots_late() {
+    require::solder();
+    let mut cluster = Cluster::with_voters(3);
+    write_late_keys(&cluster);
+    let late = 2;
+    cluster.stop(late);
+
+    lose_late_keys(&mut cluster, 0);
+    lose_late_keys(&mut cluster, 1);
+    cluster.spawn(0);
+    cluster.spawn(1);
+    cluster.put(0, "door", "locked");
+    cluster.spawn(late);
+
+    cluster.server(late).wait_for_condition("data-conflict");
+    assert!(!cluster.can_read(late));
+    assert_advice_keeps_late_keys(&mut cluster, late);
+}
