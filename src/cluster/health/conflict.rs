@@ -63,7 +63,9 @@ fn describe_histories(engine: &Engine) -> Option<String> {
 fn describe_results(engine: &Engine) -> String {
     let own = engine.display_name(engine.id());
     let others = list(engine.comparison().dissenters().map(|id| engine.display_name(id)));
-    format!("the data of {own} differs from the data of {others}, and no check shows which is right")
+    format!(
+        "the data of {own} differs from the data of {others}, and no check shows which is right"
+    )
 }
 
 fn describe_copies(engine: &Engine) -> String {

@@ -36,7 +36,8 @@ impl Health {
     pub fn current_at(&self) -> Instant {
         let doubts = [
             self.currency.borrow().unconfirmed_since,
-            self.engine.repairing_since(), self.engine.disputed_since(),
+            self.engine.repairing_since(),
+            self.engine.disputed_since(),
             self.engine.disk_hung_since(),
         ];
         doubts.into_iter().flatten().min().unwrap_or_else(Instant::now)
@@ -50,7 +51,10 @@ impl Health {
     /// check. A leader lacks no entries, so it is current unless it fails to apply them.
     /// No member is current while its disk is hung or its store is damaged or in conflict.
     pub fn is_current(&self) -> bool {
-        if self.engine.disk_hung_since().is_some() || self.is_repairing() || self.engine.is_in_conflict() {
+        if self.engine.disk_hung_since().is_some()
+            || self.is_repairing()
+            || self.engine.is_in_conflict()
+        {
             return false;
         }
         if self.engine.is_leader() {

@@ -74,7 +74,8 @@ impl Member {
 
     /// The background tasks.
     pub(super) async fn compare_data(&self) {
-        or(self.compare_with_leader(), or(self.pursue_mismatches(), self.check_after_mismatches())).await;
+        or(self.compare_with_leader(), or(self.pursue_mismatches(), self.check_after_mismatches()))
+            .await;
     }
 
     async fn compare_with_leader(&self) {

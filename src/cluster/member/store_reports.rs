@@ -36,8 +36,10 @@ impl Member {
         let limits = StoreLimits::new(&engine.options().storage);
         self.board_calls().serve_topic(TOPIC, move |()| {
             let node = engine.raft();
-            let is_incomplete =
-                engine.check_intact().is_err() || engine.is_in_conflict() || node.is_catching_up() || node.is_rolled_back();
+            let is_incomplete = engine.check_intact().is_err()
+                || engine.is_in_conflict()
+                || node.is_catching_up()
+                || node.is_rolled_back();
             ready(Some(StoreReport { used_bytes: engine.store_bytes(), limits, is_incomplete }))
         });
     }

@@ -186,7 +186,11 @@ impl Comparison {
     pub fn has_all_evidence(&self, mut others: impl Iterator<Item = NodeId>) -> bool {
         let has_testified = |peer: &Peer| match peer.mismatch() {
             Some(_) => peer.report.is_checked,
-            None => self.peers.values().filter_map(Peer::mismatch).all(|found| peer.supports_local(found)),
+            None => self
+                .peers
+                .values()
+                .filter_map(Peer::mismatch)
+                .all(|found| peer.supports_local(found)),
         };
         self.own.is_checked && others.all(|id| self.peers.get(&id).is_some_and(has_testified))
     }

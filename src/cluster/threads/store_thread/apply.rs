@@ -219,7 +219,7 @@ impl StoreThread {
             entries: batch.entries,
             leases: batch.leases,
             compaction: batch.compaction,
- checksums: batch.checksums,
+            checksums: batch.checksums,
             all_leases,
             watch_events,
             alarms,
