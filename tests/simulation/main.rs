@@ -59,6 +59,43 @@ fn guarantees_hold_under_storage_damage() {
     }
 }
 
+/// `simulator/fork_checks.rs` lists the guarantees.
+#[test]
+fn histories_never_merge_on_bad_cards() {
+    let seeds = random::seed_range(0..300);
+    let total = run_all(&seeds, Config::with_bad_cards);
+
+    let seed_count = seeds.count() as u64;
+    if seed_count >= 100 {
+        assert!(total.runs_with_conflict >= seed_count / 10, "{total:?}");
+        assert!(total.runs_with_leader >= seed_count / 4, "{total:?}");
+        assert!(total.snapshots_finished >= seed_count / 20, "{total:?}");
+        assert!(total.wals_salvaged >= seed_count / 200, "{total:?}");
+        assert!(total.entries_relayed > 0, "{total:?}");
+    }
+}
+
+/// Each check for forks must itself find a deliberate bug.
+#[test]
+#[ignore = "slow"]
+fn fork_checks_find_deliberate_bugs() {
+    let cases = [
+        (Bug::ServesAfterConflict, "keeps serving"),
+        (Bug::HistoryReportsIgnored, "removes the committed entry"),
+        (Bug::SoleVoterSendsEarly, "removes the committed entry"),
+    ];
+
+    for (bug, expected) in cases {
+        let finds_bug = |&seed: &u64| {
+            let run = |bugs| simulator::run(seed, Config::with_bad_cards(seed), bugs);
+            run(Bugs::only(bug)).is_err_and(|reason| reason.contains(expected))
+                && run(Bugs::default()).is_ok()
+        };
+        let seed = (0..2000).find(finds_bug).unwrap_or_else(|| panic!("{bug:?} was not found"));
+        eprintln!("{bug:?}: seed {seed}");
+    }
+}
+
 /// The leader is removed during a repair, and the only intact voter had lagged when it connected.
 #[test]
 fn a_repair_continues_when_the_cluster_shrinks_to_two_voters() {

@@ -149,6 +149,20 @@ impl SimDisk {
         Some((slot, (block * BLOCK) as u64))
     }
 
+    /// Undoes the last `count` batches and all later writes, although they were synced. Call it
+    /// after [`SimDisk::crash`].
+    pub fn lose_last_batches(&self, count: usize) {
+        let mut state = self.state();
+        let mut times: Vec<u64> = state.files.values().flat_map(File::batch_times).collect();
+        times.sort_unstable();
+        let Some(&since) = times.get(times.len().saturating_sub(count)) else { return };
+
+        state.last_synced_batch = None;
+        for file in state.files.values_mut() {
+            file.undo_writes(since);
+        }
+    }
+
     /// Makes reads of the block at `offset` fail with `EIO`, until it is written again.
     pub fn make_unreadable(&self, slot: Slot, offset: usize) {
         self.state().file(slot).expect("the slot exists").unreadable_blocks.insert(offset / BLOCK);
@@ -459,6 +473,23 @@ impl File {
             self.last_writes.insert(block, BlockWrite { time, old_content });
         }
         Ok(())
+    }
+
+    fn batch_times(&self) -> impl Iterator<Item = u64> {
+        let is_batch = |block| self.durable[self.byte_range(block)].starts_with(BATCH_MAGIC);
+        self.last_writes
+            .iter()
+            .filter(move |(block, _)| is_batch(**block))
+            .map(|(_, write)| write.time)
+    }
+
+    fn undo_writes(&mut self, since: u64) {
+        for (&block, write) in self.last_writes.iter().filter(|(_, write)| write.time >= since) {
+            let range = self.byte_range(block);
+            self.durable[range.clone()].copy_from_slice(&write.old_content);
+            self.cache[range].copy_from_slice(&write.old_content);
+        }
+        self.last_writes.retain(|_, write| write.time < since);
     }
 
     /// A flipped bit lies within the first `flip_bytes` of the block, and before its final zeros.

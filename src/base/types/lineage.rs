@@ -36,7 +36,8 @@ struct TermStart {
 impl Lineage {
     /// Adds the next entry of the log.
     pub fn record(&mut self, entry: &Entry) {
-        let Some(newest) = self.terms.last().filter(|start| start.first.term == entry.term()) else {
+        let Some(newest) = self.terms.last().filter(|start| start.first.term == entry.term())
+        else {
             return self.begin_term(entry.id);
         };
 

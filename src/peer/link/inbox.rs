@@ -26,7 +26,10 @@ pub enum PeerEvent {
         memory: PeerMemory,
     },
     /// The peer's history, which applies to all its later messages.
-    History { by: NodeId, report: HistoryReport },
+    History {
+        by: NodeId,
+        report: HistoryReport,
+    },
     /// The peer now has a connection in its [urgent lane](crate#behaviour), and had none before.
     Connected(NodeId),
     /// The peer closed the last urgent connection, so its process has exited or is about to. A

@@ -138,7 +138,12 @@ impl Progress {
     ///
     /// A paused peer or a full window gets an empty Append, which only checks where the logs match.
     /// The Append has no entries after `limit`, and is recorded as sent.
-    pub(super) fn take_append(&mut self, log: &RaftLog, limit: Index, options: &Options) -> Option<Message> {
+    pub(super) fn take_append(
+        &mut self,
+        log: &RaftLog,
+        limit: Index,
+        options: &Options,
+    ) -> Option<Message> {
         if !self.wants_append(log, limit, options.window_bytes) {
             return None;
         }

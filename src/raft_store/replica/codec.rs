@@ -25,7 +25,8 @@ use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
 
 use super::{
-    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage, TransferSession,
+    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage,
+    TransferSession,
 };
 use crate::autopilot::{Contact, RoleReason};
 use crate::raft::Envelope;
@@ -65,7 +66,13 @@ enum WireMessage<'a> {
         of: DigestScope,
         hash: u32,
     },
-    LastSlice { from: NodeId, to: NodeId, session: TransferSession, chunk: Cow<'a, TransferChunk>, lineage: Lineage },
+    LastSlice {
+        from: NodeId,
+        to: NodeId,
+        session: TransferSession,
+        chunk: Cow<'a, TransferChunk>,
+        lineage: Lineage,
+    },
 }
 
 impl<'a> WireMessage<'a> {
@@ -78,7 +85,13 @@ impl<'a> WireMessage<'a> {
                     && !tail.lineage.is_unknown()
                 {
                     let chunk = Cow::Borrowed(&**chunk);
-                    return Self::LastSlice { from, to, session, chunk, lineage: tail.lineage.clone() };
+                    return Self::LastSlice {
+                        from,
+                        to,
+                        session,
+                        chunk,
+                        lineage: tail.lineage.clone(),
+                    };
                 }
                 Self::Transfer { from, to, session, message: encode_transfer(message) }
             }

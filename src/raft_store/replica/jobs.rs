@@ -186,9 +186,12 @@ fn store_chunk(
     }
 
     Ok(match store.receive_finish(tail)? {
-        ReceiveResult::Done => {
-            TransferDone::Finished { session, at: tail.at, membership: store.membership().clone(), lineage: store.lineage().clone() }
-        }
+        ReceiveResult::Done => TransferDone::Finished {
+            session,
+            at: tail.at,
+            membership: store.membership().clone(),
+            lineage: store.lineage().clone(),
+        },
         ReceiveResult::Gap => TransferDone::Rejected { session },
         ReceiveResult::SenderBehind | ReceiveResult::SliceMissing | ReceiveResult::Invalid => {
             stored(store, session)

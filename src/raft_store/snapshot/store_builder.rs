@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use solder_base::types::{
-    Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision, USERS_ROW,
-    is_private, limits,
+    Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision,
+    USERS_ROW, is_private, limits,
 };
 
 use super::{Block, BlockSource, Head, InternalKeys, RestoreOptions, RestoreReport, SnapshotError};
@@ -253,7 +253,7 @@ impl StoreBuilder {
             members,
             alarms: Vec::new(),
             leases: mem::take(&mut self.leases),
- lineage: Lineage::default(),
+            lineage: Lineage::default(),
         }
     }
 }

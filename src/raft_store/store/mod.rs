@@ -115,8 +115,8 @@ pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 pub(crate) use salvage::Salvaged;
 pub use salvage::{Loss, Remains};
 pub use sim_backend::{Fault, SimBackend};
-use solder_base::types::{Lineage, 
-    AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, Membership, NodeId, Revision,
+use solder_base::types::{
+    AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, Lineage, Membership, NodeId, Revision,
 };
 pub use transfer::{TransferBase, TransferSlice, TransferTail};
 pub use validate::{check, check_compare, check_op, check_range, check_txn};

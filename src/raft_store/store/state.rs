@@ -22,7 +22,9 @@ use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Lineage, Membership, NodeId, Revision};
+use solder_base::types::{
+    AlarmKind, ClusterId, EntryId, KeyRev, Lineage, Membership, NodeId, Revision,
+};
 
 use super::format::{decode_meta, encode_meta};
 use super::gc::GcProgress;

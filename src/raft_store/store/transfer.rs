@@ -26,7 +26,8 @@
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision, limits,
+    AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision,
+    limits,
 };
 
 use super::gc::TransferId;

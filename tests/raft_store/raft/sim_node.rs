@@ -10,8 +10,8 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Lineage, 
-    Entry, EntryId, HardState, Index, Membership, NodeId, Payload, StartHistory,
+use solder_base::types::{
+    Entry, EntryId, HardState, Index, Lineage, Membership, NodeId, Payload, StartHistory,
 };
 use solder_raft_store::raft::{Envelope, InitialState, Node, Options, Persist, Ready};
 

@@ -5,16 +5,8 @@
 //!   damaged, after each entry, after each snapshot, and at the end.
 //! - Every member is repaired, unless `is_beyond_repair` is true.
 //!
-//! A store is *suspect* from the injection of damage until it is replaced or passes a scan. Before
-//! detection, Solder has three known limits, which the simulator excludes:
-//!
-//! - A suspect store may return wrong results. So clients and watchers get no results from it. Its
-//!   acknowledged writes must still survive.
-//! - If damage appears after a sender's check, and makes it apply an entry wrongly, the records of
-//!   that entry pass as intact. A real server notices when it compares hashes with its peers. The
-//!   simulator stops such a sender before its next chunk.
-//! - Damage that disappears before a scan can also leave wrongly applied entries, which only that
-//!   comparison finds. The simulator's damage never disappears.
+//! A store is *suspect* from the injection of damage until it is replaced or passes a scan.
+//! `docs/internals/testing.md` lists what the simulator excludes for such a store.
 
 use std::sync::Arc;
 

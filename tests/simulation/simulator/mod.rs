@@ -31,7 +31,10 @@
 //! | [`scenarios`] | Scripted sequences of faults that are too rare to occur at random |
 //! | [`autopilot`] | Runs and checks the automatic choice of voters |
 //! | [`damage_checks`] | The guarantees for damaged stores and WALs |
+//! | [`fork_checks`] | The guarantees that remain if a quorum loses synced writes |
 //! | [`recovery`], [`final_checks`] | The recovery phase, and the checks after it |
+//!
+//! `docs/internals/testing.md` lists every case that the simulator excludes.
 //!
 //! Adding, removing or reordering a random draw changes the run that every seed produces.
 
@@ -43,6 +46,7 @@ mod damage_checks;
 mod database;
 mod faults;
 mod final_checks;
+mod fork_checks;
 mod network;
 mod node;
 mod queue;

@@ -109,6 +109,10 @@ impl Simulation {
         // connections, so it checks before each message whether a handshake is still outstanding.
         let (from, to) = message.endpoints();
         self.exchange_handshakes(from, to)?;
+        self.deliver_history(from, to)?;
+        if self.config.may_fork() {
+            self.record_meeting(to, from);
+        }
         self.step_replica(to, Event::Received(message))
     }
 

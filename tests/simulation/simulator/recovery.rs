@@ -19,10 +19,17 @@ const RECOVERY_TIMEOUT: Micros = 120 * SECOND;
 /// A cluster with too much damage runs this long, to show that it does nothing unsafe.
 const STUCK_TIMEOUT: Micros = 15 * SECOND;
 
+/// A cluster that may have forked runs this long, so that all its members meet.
+const MEETING_TIME: Micros = 2 * SECOND;
+
 const POLL_INTERVAL: Micros = 100 * MILLI;
 
 impl Simulation {
     pub fn run_recovery(&mut self) -> SimResult {
+        if self.config.may_fork() {
+            return self.let_histories_meet();
+        }
+
         self.ensure_damage();
         self.repair_all_faults()?;
 
@@ -34,6 +41,16 @@ impl Simulation {
             self.network.behind_nat.clear();
         }
         self.wait_for_recovery()
+    }
+
+    fn let_histories_meet(&mut self) -> SimResult {
+        self.repair_all_faults()?;
+        self.run_until(self.now + MEETING_TIME)?;
+
+        let has_conflict = self.processes().any(|process| process.raft().has_history_conflict());
+        self.stats.runs_with_conflict += u64::from(has_conflict);
+        self.stats.runs_with_leader += u64::from(self.leader().is_some());
+        self.check_equal_histories_have_equal_data()
     }
 
     /// Repairs the network and the disks, and restarts every node that still has a disk.

@@ -22,6 +22,7 @@ use test_support::checkers::raft_safety::RaftSafetyChecker;
 use super::config::{Config, Timeouts};
 use super::damage_checks::ReferenceStore;
 use super::faults::FaultState;
+use super::fork_checks::ForkChecker;
 use super::network::Network;
 use super::node::{NodeProcess, SimNode};
 use super::queue::{EventQueue, SimEvent};
@@ -76,15 +77,18 @@ pub struct Checkers {
     pub raft_safety: RaftSafetyChecker,
     /// The highest commit index of any node. `raft_safety` sees only the entries given to a store.
     pub highest_commit: Index,
-    /// Only in runs that inject damage.
+    /// Only in runs that inject damage, and cannot fork.
     pub reference: Option<ReferenceStore>,
+    /// Replaces the other checkers if `Config::may_fork` is true.
+    pub forks: ForkChecker,
 }
 
 impl Simulation {
     /// Starts a cluster with an empty store, and schedules the first requests and faults.
     pub fn new(seed: u64, config: Config, bugs: Bugs) -> SimResult<Simulation> {
         let membership = config.initial_membership();
-        let reference = config.injects_damage().then(|| ReferenceStore::new(membership.clone()));
+        let needs_reference = config.injects_damage() && !config.may_fork();
+        let reference = needs_reference.then(|| ReferenceStore::new(membership.clone()));
         let mut sim = Simulation {
             timeouts: config.timeouts,
             config,

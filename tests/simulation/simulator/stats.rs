@@ -115,6 +115,15 @@ define_stats! {
     diverged_senders_stopped,
     stuck_runs,
 
+    // Lost writes (see `fork_checks`).
+    wal_tails_lost,
+    wals_salvaged,
+    /// Runs that ended with a conflict between histories, and runs that ended with a leader.
+    runs_with_conflict,
+    runs_with_leader,
+    /// Times that a member gave up an entry without knowing that it was committed.
+    unknown_commits_removed,
+
     // Changes that the operator or autopilot requested.
     leader_transfers,
     membership_changes,

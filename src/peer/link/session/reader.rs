@@ -74,7 +74,8 @@ impl PeerSession<'_> {
             buffer.consume(length);
             self.peer.record_start(self.connection);
 
-            let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_) | Frame::History(_));
+            let is_for_inbox =
+                matches!(frame, Frame::Message(_) | Frame::Reminder(_) | Frame::History(_));
             self.handle_frame(frame, length as u64)?;
             if is_for_inbox {
                 self.shared.inbox.wait_for_space().await;
@@ -89,8 +90,12 @@ impl PeerSession<'_> {
     fn handle_frame(&self, frame: Frame, bytes: u64) -> Result<(), SessionEnd> {
         match frame {
             Frame::Message(message) => self.on_message(message, bytes)?,
-            Frame::Reminder(memory) => self.on_report(PeerEvent::MemoryReport { by: self.peer.id, memory }, bytes),
- Frame::History(report) => self.on_report(PeerEvent::History { by: self.peer.id, report }, bytes),
+            Frame::Reminder(memory) => {
+                self.on_report(PeerEvent::MemoryReport { by: self.peer.id, memory }, bytes)
+            }
+            Frame::History(report) => {
+                self.on_report(PeerEvent::History { by: self.peer.id, report }, bytes)
+            }
             Frame::Ping { number } => self.connection.queue_pong(number),
             Frame::Pong { number } => self.on_pong(number),
             Frame::Bye(reason) => return Err(SessionEnd::Bye(reason)),

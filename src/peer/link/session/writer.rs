@@ -89,8 +89,8 @@ impl PeerSession<'_> {
         while out.len() < WRITE_BYTES {
             let Some(mut message) = queue.pop() else { break };
             if self.connection.predates_0_5 {
- message.downgrade_to_0_4();
-}
+                message.downgrade_to_0_4();
+            }
 
             let is_encoded = self.encode(&Frame::Message(message), out);
             if is_encoded {

@@ -79,7 +79,8 @@ impl Node {
     }
 
     pub fn has_history_conflict(&self) -> bool {
-        self.history_conflicts().next().is_some() && !self.options.bugs.has(Bug::ServesAfterConflict)
+        self.history_conflicts().next().is_some()
+            && !self.options.bugs.has(Bug::ServesAfterConflict)
     }
 
     pub fn on_history_report(&mut self, peer: NodeId, report: HistoryReport) {
@@ -154,7 +155,12 @@ impl Node {
 
         let shared = Index(different.index.min(committed.index).0.saturating_sub(1));
         let peer_last = entries.last().map_or(prev, |entry| entry.id);
-        self.on_conflict_found(HistoryConflict { peer, shared, own_last: self.log.last(), peer_last });
+        self.on_conflict_found(HistoryConflict {
+            peer,
+            shared,
+            own_last: self.log.last(),
+            peer_last,
+        });
         false
     }
 

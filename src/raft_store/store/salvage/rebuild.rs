@@ -188,7 +188,7 @@ impl Salvaged {
             compacted: if has_history { state.compacted } else { state.revision },
             last,
             state_hash: state.hash,
- lineage: state.lineage.clone(),
+            lineage: state.lineage.clone(),
             membership: state.membership.clone(),
             members: self.store.members()?,
             alarms: state.alarms.iter().copied().collect(),

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bugs, Bytes, Error, MembershipChange, NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, InitialState, Node, Notice, Options, Role};
+use solder_raft_store::raft::{Envelope, InitialState, Node, Options, Role};
 
 use crate::raft::sim_node::voters;
 
@@ -35,7 +35,6 @@ pub(super) struct RelayCluster {
     /// All messages so far, including dropped ones.
     pub(super) sent: Vec<Envelope>,
     /// The events that any node has reported to its server, such as a source with a different log.
-    pub(super) notices: Vec<Notice>,
     /// The errors of all rejected requests.
     pub(super) errors: Vec<Error>,
 }
@@ -92,7 +91,6 @@ impl RelayCluster {
                 node.applied(entry.index());
             }
 
-            self.notices.extend(ready.notices);
             self.errors.extend(ready.refused.into_iter().map(|request| request.error));
             for envelope in ready.send {
                 self.sent.push(envelope.clone());

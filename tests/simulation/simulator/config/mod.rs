@@ -61,6 +61,11 @@ impl Config {
         self.fault_intervals.store_damage.or(self.fault_intervals.wal_damage).is_some()
     }
 
+    /// Whether a quorum may lose synced writes (see `fork_checks`).
+    pub fn may_fork(&self) -> bool {
+        self.fault_intervals.lost_writes.is_some()
+    }
+
     fn enable_autopilot(&mut self, autopilot: AutopilotConfig) {
         self.autopilot = Some(autopilot);
         self.voters = self.voters.min(5);
@@ -249,4 +254,5 @@ pub struct FaultIntervals {
     pub full_minority: Option<Micros>,
     pub store_damage: Option<Micros>,
     pub wal_damage: Option<Micros>,
+    pub lost_writes: Option<Micros>,
 }

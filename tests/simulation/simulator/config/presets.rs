@@ -103,6 +103,48 @@ impl Config {
         config
     }
 
+    /// A short run of a small cluster, in which any storage fault may strike any number of nodes.
+    pub fn with_bad_cards(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let (voters, learners) =
+            rng.pick(&[(1, 0), (1, 1), (1, 1), (1, 4), (2, 0), (2, 1), (3, 0), (3, 0), (3, 1)]);
+        let mut config = Config::fault_free(voters, rng.pick(&[10, 30]), 5 * SECOND);
+        config.relay_learners = learners;
+        config.damages_majority = true;
+        config.timeouts.election_ticks = 5;
+
+        config.workload.watchers = 0;
+        config.workload.client_timeout = 300 * MILLI;
+        config.workload.compaction_per_mille = 60;
+        config.network.delay_max = rng.pick(&[2, 30]) * MILLI;
+        config.network.loss_per_mille = rng.pick(&[0, 0, 20]);
+        config.network.notification_per_mille = 950;
+        config.disk.flush_interval = rng.pick(&[300 * MILLI, 2 * SECOND, 10 * SECOND]);
+        config.limits.log_in_memory_bytes = rng.pick(&[200, 50_000]);
+        config.limits.snapshot_chunk_bytes = rng.pick(&[200, 16_000]);
+        config.limits.wal_segment_bytes = 64 << 10;
+
+        let lost_writes = Some(rng.pick(&[2, 2, 5]) * SECOND);
+        let mut sometimes = |one_in, seconds| rng.one_in(one_in).then_some(seconds * SECOND);
+        config.fault_intervals = FaultIntervals {
+            lost_writes,
+            store_damage: sometimes(4, 2),
+            wal_damage: sometimes(4, 2),
+            rollback: sometimes(4, 1),
+            failing_sync: sometimes(8, 3),
+            slow_disk: sometimes(8, 3),
+            full_wal: sometimes(8, 3),
+            full_database: sometimes(8, 3),
+            lost_disk: sometimes(12, 3),
+            crash: sometimes(4, 2),
+            partition: sometimes(4, 2),
+            leader_transfer: sometimes(8, 1),
+            membership_change: sometimes(12, 1),
+            ..FaultIntervals::default()
+        };
+        config
+    }
+
     /// Reduces the lost and very late messages, and the faults that replace the leader.
     fn make_elections_rarer(&mut self) {
         self.network.loss_per_mille /= 3;

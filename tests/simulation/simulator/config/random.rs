@@ -152,6 +152,7 @@ impl FaultIntervals {
             full_minority: None,
             store_damage: None,
             wal_damage: None,
+            lost_writes: None,
         }
     }
 

@@ -20,6 +20,8 @@ pub struct InjectedDamage {
     pub is_wal_suspect: bool,
     /// The WAL was damaged at some time in this run.
     pub was_wal_damaged: bool,
+    /// The node has started without its database, and has not installed a snapshot since.
+    pub is_store_lost: bool,
     /// An earlier, intact state of the database, from which stale rows come.
     pub earlier_rows: Option<SimBackend>,
 }

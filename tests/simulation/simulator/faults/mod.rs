@@ -8,6 +8,7 @@
 mod basic;
 mod damage;
 mod disk;
+mod lost_writes;
 mod membership;
 mod overwrite_then_crash;
 mod rollback;
@@ -59,6 +60,8 @@ pub enum Fault {
     StoreDamage,
     /// Damages synced blocks of a node's WAL, or deletes the WAL.
     WalDamage,
+    /// Cuts the power, and drops the last synced batches of one or more WALs.
+    LostWrites,
 
     // Later steps of the faults above. They do not repeat.
     HealNetwork,
@@ -73,7 +76,7 @@ pub enum Fault {
     },
 }
 
-const REPEATING_FAULTS: [Fault; 17] = [
+const REPEATING_FAULTS: [Fault; 18] = [
     Fault::Partition,
     Fault::Crash,
     Fault::Pause,
@@ -91,6 +94,7 @@ const REPEATING_FAULTS: [Fault; 17] = [
     Fault::FullMinority,
     Fault::StoreDamage,
     Fault::WalDamage,
+    Fault::LostWrites,
 ];
 
 impl Fault {
@@ -114,6 +118,7 @@ impl Fault {
             Fault::FullMinority => intervals.full_minority,
             Fault::StoreDamage => intervals.store_damage,
             Fault::WalDamage => intervals.wal_damage,
+            Fault::LostWrites => intervals.lost_writes,
             _ => None,
         }
     }
@@ -197,6 +202,7 @@ impl Simulation {
             Fault::FullMinority => self.fill_minority(),
             Fault::StoreDamage => self.inject_damage(target, Self::damage_store),
             Fault::WalDamage => self.inject_damage(target, Self::damage_wal),
+            Fault::LostWrites => self.lose_last_batches(),
             Fault::LostDisk => self.lose_disk(target),
             Fault::MembershipChange => self.change_membership(target)?,
             Fault::LeaderTransfer => self.transfer_leadership()?,

@@ -5,7 +5,7 @@
 //! Plain Raft does not tolerate that. Solder does, for one node at a time, because the node's peers
 //! remember its acknowledgements and tell it what it has lost. They keep that memory only in RAM.
 //! So a backup is only restored into a healthy cluster, and most other faults are skipped until the
-//! node has caught up again.
+//! node has caught up again. Runs that may fork have no such restrictions.
 
 use solder_base::types::{Index, NodeId};
 
@@ -99,7 +99,7 @@ impl Simulation {
     /// Restores the stored backup, if there is one and the cluster is healthy.
     pub(super) fn try_roll_back(&mut self) {
         let Some(backup) = self.faults.rollback.backup.take() else { return };
-        if !self.tolerates_rollback_of(backup.node) {
+        if !self.config.may_fork() && !self.tolerates_rollback_of(backup.node) {
             self.faults.rollback.backup = Some(backup);
             return;
         }
@@ -109,8 +109,11 @@ impl Simulation {
             node.clear_faults(self.now);
         }
 
-        let required_index = self.highest_possibly_committed_index();
-        self.faults.rollback.recovering = Some(RecoveringNode { id: backup.node, required_index });
+        if !self.config.may_fork() {
+            let required_index = self.highest_possibly_committed_index();
+            self.faults.rollback.recovering =
+                Some(RecoveringNode { id: backup.node, required_index });
+        }
 
         self.restore_backup(backup.node, backup.storage);
         self.schedule_restart(backup.node, SECOND);

@@ -49,6 +49,13 @@ impl Simulation {
         let durable_entries = recovered.restored.entries.iter().map(|entry| entry.id);
         let durability = DurabilityChecker::new(store.applied().index, durable_entries, hard_state);
 
+        if self.config.may_fork() {
+            self.node_mut(id)
+                .storage
+                .log_model
+                .restart(store.applied().index, &recovered.restored.entries);
+        }
+
         Ok(NodeProcess {
             replica: Replica::new(self.replica_options(id), recovered, self.rng.fork()),
             store,
@@ -60,6 +67,8 @@ impl Simulation {
             last_completion_at: 0,
             start,
             peer_memories: BTreeMap::new(),
+            sent_histories: BTreeMap::new(),
+            has_met_fork: false,
         })
     }
 
@@ -84,6 +93,7 @@ impl Simulation {
         let mut store = match Store::open(backend, self.store_options(id)) {
             Err(StoreError::Corrupt { .. }) if is_suspect => {
                 self.stats.unreadable_stores += 1;
+                self.node_mut(id).storage.damage.is_store_lost = true;
                 return Ok(FoundStore::Unreadable { members: Vec::new() });
             }
             result => result?,
@@ -143,6 +153,7 @@ impl Simulation {
 
         let storage = &mut self.node_mut(id).storage;
         storage.damage.is_store_suspect |= opened.is_store_outdated;
+        storage.damage.is_store_lost |= opened.is_store_outdated;
         // Damage to the store can also leave a gap before the WAL.
         let has_gap =
             matches!(loss, Some(WalDamage::Gap { .. })) && storage.damage.is_store_suspect;
@@ -166,7 +177,7 @@ impl Simulation {
 pub enum BootError {
     /// An injected disk fault prevented the start. The node tries again later.
     Transient,
-    /// The only voter's WAL has lost data, so the node stays down.
+    /// The only voter's WAL has lost data, so the node stays down unless the WAL is salvaged.
     Unrepairable,
     /// Recovery failed, which is a bug.
     Fatal(String),

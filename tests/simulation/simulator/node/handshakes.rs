@@ -53,7 +53,38 @@ impl Simulation {
             self.schedule(RECONNECT_INTERVAL, SimEvent::Handshake(handshake));
             return Ok(());
         }
-        self.deliver_handshake(from, to)
+        self.deliver_handshake(from, to)?;
+        self.deliver_history(from, to)
+    }
+
+    /// Delivers the sender's history, if it is new to the receiver.
+    pub fn deliver_history(&mut self, from: NodeId, to: NodeId) -> SimResult {
+        if !self.config.network.handshakes || !self.is_running(from) || !self.is_running(to) {
+            return Ok(());
+        }
+
+        let connection = (to, self.nodes[&to].incarnation);
+        let sender = self.process_mut(from);
+        let report = sender.raft().history_report();
+        if sender.sent_histories.get(&connection).is_some_and(|sent| !report.supersedes(sent)) {
+            return Ok(());
+        }
+        sender.sent_histories.insert(connection, report.clone());
+        self.step_replica(to, Event::History { by: from, report })
+    }
+
+    /// A new conflict is sent immediately. It is false unless a disk has lost writes unnoticed.
+    pub(super) fn announce_conflicts(&mut self, id: NodeId) -> SimResult {
+        let conflicts: Vec<_> = self.process(id).raft().history_conflicts().collect();
+        let losses = self.stats.wal_tails_lost + self.stats.wals_salvaged + self.stats.rollbacks;
+        if !self.config.may_fork() || losses == 0 {
+            return Err(format!("{id} reports a false conflict: {conflicts:?}"));
+        }
+
+        for conflict in conflicts {
+            self.schedule_handshake(id, conflict.peer);
+        }
+        Ok(())
     }
 
     /// Immediately delivers any handshakes that are outstanding between two nodes. The simulated

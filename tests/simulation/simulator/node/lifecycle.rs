@@ -13,6 +13,7 @@ use super::boot::BootError;
 use super::{NodeProcess, SimNode, Storage, Task};
 use crate::simulator::database::Database;
 use crate::simulator::faults::InjectedDamage;
+use crate::simulator::fork_checks::LogModel;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::workload::Probe;
@@ -29,6 +30,7 @@ impl Simulation {
                 wal_disk: SimDisk::new(),
                 database: if use_lmdb { Database::lmdb() } else { Database::in_memory() },
                 damage: InjectedDamage::default(),
+                log_model: LogModel::default(),
                 starts: StartHistory::default(),
                 commit_markers: CommitMarkerChecker::default(),
             },
@@ -67,7 +69,12 @@ impl Simulation {
                 self.schedule(SECOND, SimEvent::StartNode(id));
                 return Ok(());
             }
-            Err(BootError::Unrepairable) => return Ok(()),
+            Err(BootError::Unrepairable) => {
+                if self.config.may_fork() {
+                    self.salvage_wal(id);
+                }
+                return Ok(());
+            }
             Err(BootError::Fatal(reason)) => return Err(format!("{id} cannot start: {reason}")),
         };
         trace::log(self.now, || format!("{id} starts: {}", trace::describe(process.raft())));
@@ -92,7 +99,9 @@ impl Simulation {
             // An unreadable store starts at a commit marker, which no store may have reached.
             applied = applied.min(self.checkers.raft_safety.commit_index());
         }
-        self.checkers.raft_safety.on_start(id, applied)?;
+        if !self.config.may_fork() {
+            self.checkers.raft_safety.on_start(id, applied)?;
+        }
 
         // The node must know the commit index that its WAL recorded, unless it is in the middle of
         // receiving a snapshot.
@@ -126,6 +135,11 @@ impl Simulation {
         drop(process);
         node.incarnation += 1;
         node.storage.wal_disk.crash(&mut self.rng);
+
+        // On real connections, no message arrives without its sender's history.
+        if self.config.may_fork() {
+            self.queue.drop_messages(id);
+        }
 
         // The node will never respond to these requests, so they must not count as stuck.
         self.workload.pending.retain(|_, request| request.node != id);

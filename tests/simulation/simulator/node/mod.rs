@@ -36,7 +36,7 @@ mod wal;
 use std::collections::{BTreeMap, VecDeque};
 
 use solder_base::types::{Membership, NodeId, ProcessStart, StartHistory};
-use solder_raft_store::raft::{self, PeerMemory, Role};
+use solder_raft_store::raft::{self, HistoryReport, PeerMemory, Role};
 use solder_raft_store::replica::{Event, Replica, TransferDone};
 use solder_raft_store::store::Store;
 use test_support::checkers::commit_marker::CommitMarkerChecker;
@@ -53,6 +53,7 @@ use super::autopilot::AutopilotDriver;
 use super::config::Timeouts;
 use super::database::Database;
 use super::faults::InjectedDamage;
+use super::fork_checks::LogModel;
 use super::queue::SimEvent;
 use super::simulation::Simulation;
 use super::workload::Probe;
@@ -93,6 +94,8 @@ pub struct Storage {
     pub wal_disk: SimDisk,
     pub database: Database,
     pub damage: InjectedDamage,
+    /// Only in runs that may fork.
+    pub log_model: LogModel,
     /// The node's past starts. Solder compares them with its peers' memory to detect a rollback.
     starts: StartHistory,
     /// Tracks the WAL records which say that an entry is committed.
@@ -116,6 +119,10 @@ pub struct NodeProcess {
     start: ProcessStart,
     /// What this process has seen of each peer. It sends that to the peer in a handshake.
     peer_memories: BTreeMap<NodeId, PeerMemory>,
+    /// What this process last sent to each incarnation of a peer.
+    sent_histories: BTreeMap<(NodeId, u64), HistoryReport>,
+    /// It has had a message from a node that has committed other entries.
+    pub has_met_fork: bool,
 }
 
 /// One step of one of a node's threads.
@@ -158,7 +165,8 @@ impl Storage {
         Some(Storage {
             database: self.database.try_clone()?,
             wal_disk: SimDisk::with_files(self.wal_disk.files()),
-            damage: InjectedDamage::default(),
+            damage: InjectedDamage { earlier_rows: None, ..self.damage },
+            log_model: self.log_model.clone(),
             starts: self.starts.clone(),
             commit_markers: self.commit_markers,
         })
@@ -245,7 +253,9 @@ impl Simulation {
         if let Event::Transfer(TransferDone::Finished { at, .. }) = &completion {
             self.stats.snapshots_finished += 1;
             // The checker now expects this node's next committed entry to follow the snapshot.
-            self.checkers.raft_safety.on_snapshot(id, at.index)?;
+            if !self.config.may_fork() {
+                self.checkers.raft_safety.on_snapshot(id, at.index)?;
+            }
         }
         if let Event::StoreDamaged = completion {
             self.checkers.raft_safety.on_store_damaged(id);

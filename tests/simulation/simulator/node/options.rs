@@ -10,7 +10,7 @@ use crate::simulator::config::TinyFlushes;
 use crate::simulator::simulation::Simulation;
 
 impl Simulation {
-    pub(super) fn store_options(&self, id: NodeId) -> store::Options {
+    pub fn store_options(&self, id: NodeId) -> store::Options {
         // With one page per transaction, crashes often fall in the middle of a flush.
         let has_tiny_flushes = match self.config.store.tiny_flushes {
             TinyFlushes::Never => false,

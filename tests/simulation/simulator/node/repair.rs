@@ -92,10 +92,13 @@ impl Simulation {
     /// Excludes a known limit (see `damage_checks`).
     pub(super) fn stop_sender_if_diverged(&mut self, id: NodeId) {
         let store = &self.process(id).store;
-        if let Some(reference) = &self.checkers.reference
-            && self.nodes[&id].storage.damage.is_store_suspect
+        if self.nodes[&id].storage.damage.is_store_suspect
             && !store.is_damaged()
-            && reference.disagrees_with(store)
+            && self
+                .checkers
+                .reference
+                .as_ref()
+                .is_none_or(|reference| reference.disagrees_with(store))
         {
             self.stats.diverged_senders_stopped += 1;
             self.mark_store_damaged(id);

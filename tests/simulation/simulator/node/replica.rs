@@ -24,9 +24,17 @@ impl Simulation {
     pub fn step_replica(&mut self, id: NodeId, event: Event) -> SimResult {
         let Some(raft) = self.raft(id) else { return Ok(()) };
         let old_leader = raft.leader();
-        let was_leader = self.process(id).is_leader();
+        let old_conflicts = raft.history_conflicts().count();
+        let before = self.process(id).raft_state();
 
         let effects = self.handle_event(id, event)?;
+        if self.config.may_fork() {
+            self.check_step_with_forks(&before, &effects)?;
+        }
+        if self.process(id).raft().history_conflicts().count() > old_conflicts {
+            self.announce_conflicts(id)?;
+        }
+
         let commit = self.process(id).raft().commit();
         self.checkers.highest_commit = self.checkers.highest_commit.max(commit);
 
@@ -35,7 +43,7 @@ impl Simulation {
         {
             self.maybe_aim_fault_after_election(id, leader);
         }
-        if self.process(id).is_leader() && !was_leader {
+        if self.process(id).is_leader() && !before.is_leader {
             self.stats.elections += 1;
             self.faults.last_election_at = self.now;
         }
@@ -102,9 +110,11 @@ impl Simulation {
     fn queue_committed_entries(&mut self, id: NodeId, entries: Vec<Entry>) -> SimResult {
         // All nodes must commit the same entry at each index.
         let term = self.process(id).raft().term();
-        for entry in &entries {
-            self.checkers.raft_safety.on_commit(id, term, entry)?;
-            self.apply_to_reference(entry)?;
+        if !self.config.may_fork() {
+            for entry in &entries {
+                self.checkers.raft_safety.on_commit(id, term, entry)?;
+                self.apply_to_reference(entry)?;
+            }
         }
         self.process_mut(id).store_thread.queue.push_back(StoreJob::Apply(entries.into()));
         Ok(())
@@ -140,6 +150,10 @@ impl Simulation {
 
     /// Checks, for example, that a term has only one leader, which has all committed entries.
     fn check_raft_safety(&mut self, id: NodeId) -> SimResult {
+        if self.config.may_fork() {
+            return Ok(());
+        }
+
         let process = self.nodes[&id].process.as_ref().expect("the node is running");
         let has_entry = |entry: EntryId| process.raft().term_at(entry.index) == Some(entry.term);
         self.checkers.raft_safety.on_step(&process.raft_state(), has_entry)?;

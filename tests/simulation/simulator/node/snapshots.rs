@@ -32,6 +32,9 @@ impl Simulation {
             // This step has no result for the replica.
             Ok(None) => {}
             Ok(Some(done)) => {
+                if self.config.may_fork() {
+                    self.model_snapshot_step(id, &done);
+                }
                 if was_damaged && matches!(done, TransferDone::Begun { .. }) {
                     let damage = &mut self.node_mut(id).storage.damage;
                     damage.is_store_suspect = false;
@@ -55,10 +58,13 @@ impl Simulation {
     }
 
     fn on_snapshot_installed(&mut self, id: NodeId, last_entry: EntryId) -> SimResult {
-        // The store must have the hash that the other nodes had at this index.
-        let hash = self.process(id).store.state_hash();
-        self.checkers.raft_safety.on_apply(id, last_entry.index, hash)?;
-        self.check_received_history(id)?;
+        if !self.config.may_fork() {
+            // The store must have the hash that the other nodes had at this index.
+            let hash = self.process(id).store.state_hash();
+            self.checkers.raft_safety.on_apply(id, last_entry.index, hash)?;
+            self.check_received_history(id)?;
+        }
+        self.node_mut(id).storage.damage.is_store_lost = false;
         self.finish_store_repair(id);
 
         let process = self.process_mut(id);

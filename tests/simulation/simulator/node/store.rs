@@ -121,7 +121,7 @@ impl Simulation {
             self.faults.record_membership(entry.id, membership);
         }
         self.stats.committed_entries = self.stats.committed_entries.max(index.0);
-        if self.nodes[&id].storage.damage.is_store_suspect {
+        if self.nodes[&id].storage.damage.is_store_suspect || self.config.may_fork() {
             return Ok(());
         }
 

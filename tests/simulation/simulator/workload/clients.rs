@@ -155,7 +155,11 @@ impl Simulation {
     }
 
     fn random_recent_revision(&mut self) -> Revision {
-        let Revision(last) = self.checkers.event_log.last_revision();
+        let Revision(last) = match self.leader() {
+            // Forks have no common event log.
+            Some(leader) if self.config.may_fork() => return self.process(leader).store.revision(),
+            _ => self.checkers.event_log.last_revision(),
+        };
         Revision(self.rng.i64((last - 30).max(1)..=last))
     }
 }

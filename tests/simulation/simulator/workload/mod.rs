@@ -155,7 +155,7 @@ impl Simulation {
         result: RequestResult,
     ) -> SimResult {
         let request = self.workload.pending.remove(&id).expect("a request gets only one response");
-        if matches!(result, RequestResult::Applied(_)) {
+        if matches!(result, RequestResult::Applied(_)) && !self.config.may_fork() {
             // The request's entry is at or below this index. At the end of the run, every member
             // must have applied that far.
             let applied = self.process(node).store.applied().index;
@@ -194,7 +194,7 @@ impl Simulation {
 }
 
 /// Returns a node's store, unless the node is down, catching up or suspect (see `damage_checks`).
-fn readable_store(node: &SimNode) -> Option<&Store> {
+pub fn readable_store(node: &SimNode) -> Option<&Store> {
     let process = node.process.as_ref()?;
     let is_catching_up = process.raft().is_catching_up() || process.is_receiving_snapshot();
     (!is_catching_up && !node.storage.damage.is_store_suspect).then_some(&process.store)

@@ -1,0 +1,62 @@
+//! The faults that can fork the history: disks that lose their last synced writes at a power cut,
+//! and an operator who salvages a WAL. `fork_checks` has the guarantees.
+
+use solder_base::types::NodeId;
+use solder_raft_store::store::Store;
+use solder_raft_store::wal::{Salvage, StoreCheckpoint};
+
+use crate::simulator::node::CLUSTER_ID;
+use crate::simulator::rng::RngExt;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::{MILLI, SECOND, trace};
+
+impl Simulation {
+    /// Strikes one node or a quorum. The other nodes may lose power too, and then boot late.
+    pub(super) fn lose_last_batches(&mut self) {
+        let membership = &self.faults.committed_membership;
+        let victims = if self.rng.one_in(3) {
+            vec![self.choose_victim(None)]
+        } else {
+            self.rng.choose_multiple(membership.voters.iter().copied(), membership.quorum_size())
+        };
+        let cuts_all = self.rng.bool();
+        let batches = self.rng.pick(&[1, 1, 3, 8, 20]);
+
+        for id in self.nodes_with_disk() {
+            if victims.contains(&id) {
+                self.crash_node(id);
+                trace::log(self.now, || format!("{id} loses its last {batches} batches"));
+                let storage = &mut self.node_mut(id).storage;
+                storage.wal_disk.lose_last_batches(batches);
+                storage.damage.was_wal_damaged = true;
+                self.stats.wal_tails_lost += 1;
+                self.schedule_restart(id, 50 * MILLI);
+            } else if cuts_all {
+                self.crash_node(id);
+                self.schedule_restart(id, 3 * SECOND);
+            }
+        }
+    }
+
+    /// Runs `wal salvage` on a node that has refused to start, and starts it again.
+    pub fn salvage_wal(&mut self, id: NodeId) {
+        let storage = &self.nodes[&id].storage;
+        let store = Store::open(storage.database.open().unwrap(), self.store_options(id));
+        let Ok(store) = store else { return };
+        let checkpoint = StoreCheckpoint {
+            applied: store.applied().index,
+            catching_up: store.receive_mark().is_some(),
+            members: store.membership(),
+        };
+
+        let mut disk = storage.wal_disk.clone();
+        if let Ok(Salvage::Needed(plan)) =
+            Salvage::assess(&mut disk, Some((CLUSTER_ID, checkpoint)), &mut |_| {})
+            && plan.execute(&mut disk, &mut self.rng).is_ok()
+        {
+            trace::log(self.now, || format!("{id} is salvaged"));
+            self.stats.wals_salvaged += 1;
+            self.schedule_restart(id, 50 * MILLI);
+        }
+    }
+}
