@@ -60,6 +60,7 @@ async fn assert_reports_the_steps(node: &PeerNode) {
     node.wait_for_failed_dials(Dials { to: 2, count: 1 }).await;
     let report = format!("{:?}", node.peers.reachability());
     assert_contains(&report, "Stop all boards, upgrade them, and start them");
+    assert!(node.peers.reachability().iter().any(|peer| peer.is_too_old));
 }
 
 #[test]

@@ -221,6 +221,7 @@ test_refused() {
     set_up 0.3.0 $kitchen $hall $attic
     expect 'stop all boards' $kitchen sh -c "$install_new"
     soon 'stop all boards' $kitchen sh -c 'journalctl -u solder | tr A-Z a-z'
+    soon 'fix: upgrade every board' $kitchen sh -c 'solder status || true'
     in_parallel check_thermostat
 
     upgrade $hall

@@ -35,6 +35,9 @@ const ROLES_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a last resort, if \
     they are lost for good, run `sudo solder recover` on a board that is still online";
 
+/// Replaces the other fixes, because a board that is refused for its version is not lost.
+const TOO_OLD_FIX: &str = "upgrade every board that runs Solder 0.3 or older";
+
 /// The key that names the board that `solder demo` cuts off.
 const DEMO_KEY: &str = "demo/cut-off";
 
@@ -245,7 +248,9 @@ async fn fetch_conditions(api: &Api) -> Vec<Condition> {
 
     for condition in &mut all_conditions {
         if condition.is(conditions::NO_QUORUM) {
-            NO_QUORUM_FIX.clone_into(&mut condition.fix);
+            let has_old_members = !api.member.health().too_old_members().is_empty();
+            let fix = if has_old_members { TOO_OLD_FIX } else { NO_QUORUM_FIX };
+            fix.clone_into(&mut condition.fix);
         }
     }
     all_conditions
@@ -328,7 +333,11 @@ fn board_conditions(
         // A board that has joined again shares its name with the member that it was before.
         let name_or_id =
             if api.member.health().has_unique_name(id) { board.name() } else { id_text };
-        found.push(offline_condition(&name_or_id, offline_reason, has_leader));
+        let mut condition = offline_condition(&name_or_id, offline_reason, has_leader);
+        if api.member.health().too_old_members().contains(&id) {
+            TOO_OLD_FIX.clone_into(&mut condition.fix);
+        }
+        found.push(condition);
     } else if let Err(error @ PollError::Timeout) = &board.polled {
         let fix = "check whether its process is stopped or its disk is stuck";
         found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));

@@ -309,6 +309,7 @@ mod tests {
             disconnected_for: Some(unreachable_for),
             tried_for: None,
             attempts: attempts.iter().map(attempt).collect(),
+            is_too_old: false,
         };
         MissingVoter { name: name.into(), unreachable_for, details: describe_unreachable(&link) }
     }
@@ -345,6 +346,7 @@ mod tests {
             disconnected_for: Some(Duration::from_secs(97)),
             tried_for: Some(Duration::from_secs(7)),
             attempts: Vec::new(),
+            is_too_old: false,
         };
 
         assert_eq!(describe_unreachable(&link), "for 7 s");

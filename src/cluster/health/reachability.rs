@@ -90,6 +90,12 @@ impl Health {
         Some(self.engine.describe_unreachable(link))
     }
 
+    /// The members that this board refuses for their version.
+    pub fn too_old_members(&self) -> Vec<NodeId> {
+        let links = self.engine.peer_links();
+        links.iter().filter(|link| link.is_too_old).map(|link| link.id).collect()
+    }
+
     /// The learners that a newly elected leader has not tried to connect to yet. Voters are always
     /// connected, but a leader connects to learners only after its election.
     fn untried_learners(&self) -> Vec<NodeId> {

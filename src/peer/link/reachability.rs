@@ -26,6 +26,8 @@ pub struct PeerReachability {
     /// Each address with the error of its last attempt, or `None` if it was not tried. Addresses
     /// that belong to another board come last.
     pub attempts: Vec<(Url, Option<String>)>,
+    /// The peer runs a version that this board refuses.
+    pub is_too_old: bool,
 }
 
 impl PeerReachability {
@@ -87,7 +89,8 @@ impl Peer {
         };
 
         let attempts = self.attempts(frozen_since.is_some());
-        PeerReachability { id: self.id, disconnected_for, tried_for, attempts }
+        let is_too_old = self.is_too_old();
+        PeerReachability { id: self.id, disconnected_for, tried_for, attempts, is_too_old }
     }
 
     /// Returns `PeerReachability::attempts`. A frozen peer is connected, but does not respond.

@@ -203,12 +203,18 @@ fn sent_link_messages(state: &mut EngineState) -> Vec<(NodeId, Vec<NodeId>)> {
 }
 
 fn connected(id: NodeId) -> PeerReachability {
-    PeerReachability { id, disconnected_for: None, tried_for: None, attempts: Vec::new() }
+    PeerReachability {
+        id,
+        disconnected_for: None,
+        tried_for: None,
+        attempts: Vec::new(),
+        is_too_old: false,
+    }
 }
 
 fn unreachable_for(id: NodeId, seconds: u64) -> PeerReachability {
     let tried_for = Some(Duration::from_secs(seconds));
-    PeerReachability { id, disconnected_for: tried_for, tried_for, attempts: Vec::new() }
+    PeerReachability { disconnected_for: tried_for, tried_for, ..connected(id) }
 }
 
 #[test]

@@ -10,11 +10,13 @@ use super::version::Version;
 
 const RESTORE_STEPS: &str = "\
 To go back, restore a backup from before the upgrade. All later changes are lost:
-  1. Check that each board has its backup. An upgrade saves it in /var/backups/solder.
-  2. Run `sudo apt remove solder` on all boards. Then install the older package.
-  3. On a board that was a voter, run `sudo solder restore FILE`, then `solder invite`.
-  4. On each other board, run `sudo solder join --from-backup FILE`.
-First read \"Go back\" in /usr/share/doc/solder/docs/operate/upgrading.md";
+  1. Read \"Go back\" in /usr/share/doc/solder/docs/operate/upgrading.md.
+  2. Check that each board has its backup. An upgrade saves it in /var/backups/solder.
+  3. Run `sudo apt remove solder` on all boards. Then install the older package.
+     The service fails to start until you restore its data.
+  4. On a board that was a voter, run `sudo solder restore FILE`.
+  5. If there are other boards, run `solder invite` there, and
+     `sudo solder join --from-backup FILE` on each of the others.";
 
 const REINSTALL_STEPS: &str = "\
 Go back only to the version that last ran this board. Run `sudo apt remove solder` first.";
