@@ -10,7 +10,8 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
-    AlarmKind, Bytes, EntryId, Index, LeaseId, Membership, NodeId, Outcome, ProposalId, Revision,
+    AlarmKind, Bytes, EntryId, Index, LeaseId, Lineage, Membership, NodeId, Outcome, ProposalId,
+    Revision,
 };
 use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::raft::WriteTicket;
@@ -61,6 +62,7 @@ pub(crate) enum ThreadReport {
     StoreResumed {
         at: EntryId,
         membership: Membership,
+        lineage: Lineage,
     },
     /// The store is usable again, and its state has been reported.
     StoreRepaired {

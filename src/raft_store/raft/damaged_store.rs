@@ -13,7 +13,7 @@
 //! store, and hands over to a voter that accepts Appends. It stays in office until there is such a
 //! voter, because repeated elections would only wear out the disks.
 
-use solder_base::types::{EntryId, Membership, MembershipChange};
+use solder_base::types::{EntryId, Lineage, Membership, MembershipChange};
 
 use super::node::RoleState;
 use super::rollback::is_sole_voter;
@@ -38,8 +38,8 @@ impl Node {
     }
 
     /// Reports that the store is usable again without a transfer, and has applied `at`.
-    pub fn store_resumed(&mut self, at: EntryId, membership: Membership) {
-        self.finish_catch_up(at, membership);
+    pub fn store_resumed(&mut self, at: EntryId, membership: Membership, lineage: &Lineage) {
+        self.finish_catch_up(at, membership, lineage);
 
         // The only voter has no leader to wait for.
         if is_sole_voter(self.members.latest(), self.options.id) {

@@ -11,7 +11,7 @@
 //! | `Applied` | `Respond` to the client |
 
 use solder_base::types::{
-    Bytes, EntryId, Index, Membership, MembershipChange, NodeId, Outcome, ProposalId,
+    Bytes, EntryId, Index, Lineage, Membership, MembershipChange, NodeId, Outcome, ProposalId,
 };
 
 use super::{PeerMessage, TransferDone};
@@ -75,7 +75,7 @@ pub enum Event {
     /// must follow its last `Applied`.
     StoreDamaged,
     /// A recheck has made the damaged store usable again. It has applied the entries up to `at`.
-    StoreResumed { at: EntryId, membership: Membership },
+    StoreResumed { at: EntryId, membership: Membership, lineage: Lineage },
 }
 
 impl Event {

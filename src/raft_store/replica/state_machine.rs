@@ -266,8 +266,8 @@ impl Replica {
             Event::DiskHung(is_hung) => self.node.set_disk_hung(is_hung),
             Event::FreshCopyFits => self.node.request_fresh_copy(),
             Event::StoreDamaged => self.node.store_damaged(),
-            Event::StoreResumed { at, membership } => {
-                self.node.store_resumed(at, membership);
+            Event::StoreResumed { at, membership, lineage } => {
+                self.node.store_resumed(at, membership, &lineage);
                 self.receiver.on_store_resumed(&mut self.node);
             }
             Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),

@@ -142,8 +142,8 @@ impl EngineState {
                 self.on_store_repaired(revision, compacted)
             }
             ThreadReport::RecheckFailed => self.storage.repair.recheck.on_failed(Instant::now()),
-            ThreadReport::StoreResumed { at, membership } => {
-                self.step(Event::StoreResumed { at, membership })
+            ThreadReport::StoreResumed { at, membership, lineage } => {
+                self.step(Event::StoreResumed { at, membership, lineage })
             }
             ThreadReport::WalChecked => self.storage.repair.wal_checks += 1,
             ThreadReport::WalRetired(index) => {

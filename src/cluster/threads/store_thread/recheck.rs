@@ -78,7 +78,11 @@ impl StoreThread {
         let at = self.store.applied();
         self.flush.flush_through(at.index);
 
-        self.report(ThreadReport::StoreResumed { at, membership: self.store.membership().clone() });
+        self.report(ThreadReport::StoreResumed {
+            at,
+            membership: self.store.membership().clone(),
+            lineage: self.store.lineage().clone(),
+        });
         if let Err(error) = self.serve_again() {
             self.fail(error);
         }
