@@ -1,7 +1,8 @@
 //! A board whose disk finishes no writes counts as failed, until the disk responds again.
 
 use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
 
 use test_support::fault::Hold;
 use test_support::http::{Connection, Request};
@@ -88,10 +89,7 @@ fn wait_until_off(server: &Server, output: &str) {
 fn a_single_board_rejects_writes_but_keeps_its_reads_and_devices() {
     require::solder();
     let mut cluster = Cluster::single_member(&[]);
-    let socket_path = cluster.server(0).path("notify");
-    let systemd = UnixDatagram::bind(&socket_path).unwrap();
-    cluster.set_env(0, "NOTIFY_SOCKET", socket_path.to_str().unwrap());
-    cluster.set_env(0, "WATCHDOG_USEC", "2000000");
+    let pings = start_watchdog(cluster.server_mut(0));
     let disk = prepare_disk(&mut cluster, 0, WAL);
     let cli = cluster.cli(0);
     cli.retry("gpio set m0/lamp on");
@@ -102,22 +100,32 @@ fn a_single_board_rejects_writes_but_keeps_its_reads_and_devices() {
     assert_contains(&cli.fails("put alarm off --command-timeout=2s"), "has not finished a write");
     cli.run("gpio set m0/lamp off");
     wait_until_off(cluster.server(0), "lamp");
-    assert_watchdog_is_fed(&systemd);
+    assert_watchdog_is_fed(&pings);
     assert_eq!(cluster.value(0, "alarm").as_deref(), Some("armed"));
 
     release(&cluster, 0, &disk);
     wait_for_state(&cluster, "m0/lamp", "off");
 }
 
-/// Waits for more pings than a stuck thread would allow.
-fn assert_watchdog_is_fed(systemd: &UnixDatagram) {
-    let mut message = [0; 200];
-    systemd.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
-    while systemd.recv(&mut message).is_ok() {}
+/// Plays systemd for the server's next process, which then pings once a second.
+fn start_watchdog(server: &mut Server) -> Receiver<()> {
+    let path = server.path("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
+    server.set_env("NOTIFY_SOCKET", path.to_str().unwrap());
+    server.set_env("WATCHDOG_USEC", "2000000");
 
-    systemd.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
+    // A full socket would block the server.
+    let (sender, pings) = mpsc::channel();
+    thread::spawn(move || while socket.recv(&mut [0; 200]).is_ok() && sender.send(()).is_ok() {});
+    pings
+}
+
+/// Waits for more new pings than a stuck thread would allow.
+fn assert_watchdog_is_fed(pings: &Receiver<()>) {
+    while pings.try_recv().is_ok() {}
     for _ in 0..7 {
-        systemd.recv(&mut message).expect("the watchdog gets no pings");
+        pings.recv().expect("the watchdog gets no pings");
     }
 }
 

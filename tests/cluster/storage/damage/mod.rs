@@ -16,4 +16,5 @@ mod invited;
 mod misapplied;
 mod random_trials;
 mod released;
+mod survival;
 mod wal;

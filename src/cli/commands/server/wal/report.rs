@@ -162,7 +162,10 @@ impl Report for SalvageEvent {
             }
             SalvageEvent::Covered { damage } => {
                 output.line(damage);
-                output.line("no writes are lost. Start Solder, which then repairs the WAL");
+                output.line(
+                    "no writes are lost. Start Solder, which then repairs the WAL unless \
+                     `auto-repair` is false",
+                );
             }
             SalvageEvent::Discard { item, is_first } => {
                 if *is_first {
