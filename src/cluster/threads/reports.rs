@@ -103,7 +103,7 @@ impl StoreSize {
     }
 }
 
-/// A failure of a worker thread. It stops the member.
+/// A failure of a worker thread. It halts the member, or ends the process.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ThreadError {
     #[error(transparent)]

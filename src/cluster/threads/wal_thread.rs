@@ -2,7 +2,7 @@
 //! sync.
 //!
 //! This thread makes no decisions. It retries a write that fails on a full disk. Any other error
-//! terminates the process.
+//! ends this thread, and halts the member.
 //!
 //! The WAL consists of segment files. A background thread, the *filler*, prepares the next spare
 //! segment, so that appends need not wait for it. Each append has a *ticket*. Reporting a ticket as
@@ -288,7 +288,7 @@ impl<D: Disk> WalThread<D> {
         self.inbox.send(ThreadReport::WalSpace(true));
     }
 
-    /// Reports a fatal WAL error, which terminates the process.
+    /// Reports a fatal WAL error, which halts the member.
     fn fail(&mut self, error: WalError) {
         self.has_failed = true;
         self.inbox.send(ThreadReport::Failed(ThreadError::Wal(error)));

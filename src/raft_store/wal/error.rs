@@ -7,7 +7,7 @@ use solder_base::types::{ClusterId, Index, NodeId};
 use super::disk::{Disk, Slot, SlotReader};
 use super::format::VERSION;
 
-/// A WAL failure. Every variant except `Full` is fatal: the process must exit without acknowledging
+/// A WAL failure. Every variant except `Full` is fatal: the member must halt without acknowledging
 /// anything more.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {

@@ -35,7 +35,7 @@
 //! 5. Segment and batch numbers never repeat in acknowledged data, and each use of a file gets a
 //!    new random checksum seed. Stale data from an earlier use can therefore never pass as current.
 //! 6. Only the last batch can be torn. It is discarded with a warning. Anything else is damage.
-//! 7. After a failed write or sync, every call fails and the process must exit.
+//! 7. After a failed write or sync, every call fails and the member must halt.
 //! 8. A segment is reused once the store has flushed everything before the next segment. The next
 //!    segment's header repeats what is still needed: the preceding entry's id and the hard state.
 //!
