@@ -224,3 +224,20 @@ fn a_leader_whose_wal_fails_runs_its_devices_but_does_not_count_for_a_quorum() {
     cluster.put(0, "key", "value");
     assert_eq!(cluster.value(0, "alarm").unwrap(), "armed");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_learner_keeps_the_data_when_the_disk_of_the_only_voter_fails() {
+    require::solder();
+    let mut cluster = Cluster::named(&["m0"]);
+    configure(cluster.server_mut(0));
+    let mut cluster = cluster.bootstrap();
+    set_up_devices(cluster.server(0));
+    cluster.put(0, "alarm", "armed");
+    let (learner, _) = cluster.join_learner();
+
+    break_running_wal(cluster.server(0));
+
+    assert_only_devices_work(cluster.server(0), "wal");
+    assert_contains(&cluster.cli(learner).ok("get alarm --consistency=s"), "armed");
+}
