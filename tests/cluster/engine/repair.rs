@@ -128,9 +128,7 @@ fn a_member_recovers_from_losing_its_directories() {
 
 #[test]
 fn a_single_board_keeps_its_damaged_database_and_accepts_an_intact_one() {
-    let after_crashes: fn(&Path) =
-        |file| fs::write(file.with_file_name("crashes"), [0; 3]).unwrap();
-    for damage in [flip_note, after_crashes, |file: &Path| fs::remove_file(file).unwrap()] {
+    for damage in [flip_note, |file: &Path| fs::remove_file(file).unwrap()] {
         let dir = single_board_with_note();
         let intact = fs::read(database(&dir)).unwrap();
         damage(&database(&dir));

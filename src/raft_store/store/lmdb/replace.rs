@@ -32,17 +32,14 @@ pub(super) fn install(lmdb: &Lmdb, fill: &mut TxnBody<'_>) -> Result<(), StoreEr
 
     copy::remove(dir)?;
     env::create(&copy_path(dir), dir, fill)?;
-    swap_in(dir, &copy_path(dir))?;
-
-    *exclusive = Some(OpenEnv::new(dir, &lmdb.options)?);
-    Ok(())
-}
-
-fn swap_in(dir: &Path, new_file: &Path) -> Result<(), StoreError> {
     crash_point("database created");
     set_aside(dir).map_err(|error| db_error(dir, error.into()))?;
     crash_point("database set aside");
-    rename_durably(new_file, &data_path(dir)).map_err(|error| db_error(dir, error.into()))
+    rename_durably(&copy_path(dir), &data_path(dir))
+        .map_err(|error| db_error(dir, error.into()))?;
+
+    *exclusive = Some(OpenEnv::new(dir, &lmdb.options)?);
+    Ok(())
 }
 
 impl Lmdb {
@@ -58,7 +55,12 @@ impl Lmdb {
 
     pub(in crate::store) fn adopt_salvaged(&self) -> Result<(), StoreError> {
         *self.lock_exclusive() = None;
-        swap_in(&self.dir, &data_path(&salvaged_dir(&self.dir)))?;
+        let dir = &self.dir;
+        set_aside(dir).map_err(|error| db_error(dir, error.into()))?;
+        crash_point("salvage set aside");
+        rename_durably(&data_path(&salvaged_dir(dir)), &data_path(dir))
+            .map_err(|error| db_error(dir, error.into()))?;
+
         self.discard_salvaged()?;
         self.reopen()
     }

@@ -15,6 +15,8 @@ mod hung_disk;
 mod invited;
 mod misapplied;
 mod random_trials;
+mod random_trials_alone;
+mod rechecks;
 mod released;
 mod survival;
 mod wal;

@@ -21,42 +21,42 @@ use super::fixture::{
 };
 use crate::cluster::helpers::errors::CORRUPT;
 
-const EVENTS_PREFIX: &str = "house/events/";
+pub(super) const EVENTS_PREFIX: &str = "house/events/";
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Each read covers ten settings, so that these reads cover all settings.
 const READS_PER_TRIAL: usize = 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
+pub(super) enum Target {
     Database,
     Wal,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+pub(super) enum Fault {
     FlippedBit,
     ZeroedBlock,
     StaleBlock,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum BoardState {
+pub(super) enum BoardState {
     Running,
     Stopped,
     Killed,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Plan {
-    target: Target,
-    fault: Fault,
-    state: BoardState,
+pub(super) struct Plan {
+    pub(super) target: Target,
+    pub(super) fault: Fault,
+    pub(super) state: BoardState,
     is_leader: bool,
 }
 
 impl Plan {
-    fn random(rng: &mut Rng) -> Plan {
+    pub(super) fn random(rng: &mut Rng) -> Plan {
         let states = [BoardState::Running, BoardState::Stopped, BoardState::Killed];
         Plan {
             target: rng.choice([Target::Database, Target::Database, Target::Wal]).unwrap(),
@@ -66,7 +66,7 @@ impl Plan {
         }
     }
 
-    fn read_target(self, card: &Card) -> Image {
+    pub(super) fn read_target(self, card: &Card) -> Image {
         match self.target {
             Target::Database => card::read_image(vec![card.database()]),
             Target::Wal => card::read_image(card.wal_segments()),
@@ -74,7 +74,7 @@ impl Plan {
     }
 
     /// Damages a block that is not blank. A stale block gets its content from `earlier`.
-    fn inject(self, card: &Card, earlier: &Image, rng: &mut Rng) {
+    pub(super) fn inject(self, card: &Card, earlier: &Image, rng: &mut Rng) {
         let current = self.read_target(card);
         let mut candidates = Vec::new();
         for (file, bytes) in &current {

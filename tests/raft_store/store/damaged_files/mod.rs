@@ -50,6 +50,7 @@ fn damage_never_leaves_the_store() {
                     verdicts[&Use::Check] == Verdict::Right
                 }
                 (_, Verdict::Right) => true,
+                (Use::Recheck, _) if verdicts[&Use::Salvage] == Verdict::Right => false,
                 _ if verdicts[&Use::Check] == Verdict::Right && kind != Use::Salvage => false,
                 (Use::Read, _) | (_, Verdict::Reported) => true,
                 (Use::Backup | Use::Transfer, Verdict::Crashed) => true,

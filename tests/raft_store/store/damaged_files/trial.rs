@@ -11,7 +11,7 @@ use solder_base::types::{
 };
 use solder_raft_store::snapshot::{self, Salvage, SnapshotCursor, SnapshotScope, next_chunk};
 use solder_raft_store::store::{
-    Lmdb, Loss, Options, RangeCursor, ReadError, RevRecord, Store, StoreError,
+    Lmdb, Loss, Options, RangeCursor, ReadError, RecheckScope, RevRecord, Store, StoreError,
 };
 use tempfile::TempDir;
 
@@ -28,10 +28,18 @@ pub(super) enum Use {
     Transfer,
     Defragment,
     Salvage,
+    Recheck,
 }
 
-pub(super) const USES: [Use; 6] =
-    [Use::Check, Use::Read, Use::Backup, Use::Transfer, Use::Defragment, Use::Salvage];
+pub(super) const USES: [Use; 7] = [
+    Use::Check,
+    Use::Read,
+    Use::Backup,
+    Use::Transfer,
+    Use::Defragment,
+    Use::Salvage,
+    Use::Recheck,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
@@ -79,6 +87,9 @@ impl Trial {
             self.damage.apply(&db);
             return self.salvage(dir.path());
         }
+        if kind == Use::Recheck {
+            return self.recheck(&db);
+        }
 
         match self.is_right(kind, &db) {
             Ok(true) => Verdict::Right,
@@ -112,7 +123,7 @@ impl Trial {
                 fixture.store.finish_defragment(job.run(&*fixture.backend))?;
                 backup(&fixture.store, &|_| {}).unwrap()
             }
-            Use::Salvage => unreachable!("it opens no store"),
+            Use::Salvage | Use::Recheck => unreachable!("`run` handles it"),
         };
         Ok(with_sha256(stream) == fs::read(self.sample.0.join("snapshot")).unwrap())
     }
@@ -152,6 +163,28 @@ impl Trial {
             }
         }
         result
+    }
+
+    /// A store that is used again must have all current data.
+    fn recheck(&self, db: &Path) -> Verdict {
+        let lmdb = Arc::new(Lmdb::open(db, &LMDB_OPTIONS).unwrap());
+        let mut store = Store::open(lmdb, Options::default()).unwrap();
+        let expected = current_data(&store);
+        self.damage.apply(db);
+        store.mark_damaged();
+
+        let scope =
+            RecheckScope { durable: store.applied().index, is_alone: true, may_salvage: true };
+        let wal = self.sample.0.join("wal");
+        let job = store.start_recheck(scope, Vec::new());
+        let Ok(rechecked) = job.run(&|database| snapshot::entries_after(&wal, database)) else {
+            return Verdict::Reported;
+        };
+
+        store.finish_recheck(rechecked).unwrap();
+        let receiver = transfer(&mut store, &|_| {}).unwrap();
+        let is_right = current_data(&store) == expected && current_data(&receiver) == expected;
+        if is_right { Verdict::Right } else { Verdict::Wrong }
     }
 
     /// The snapshot must have exactly the data that is not reported as lost.
@@ -211,6 +244,15 @@ fn transfer(sender: &mut Store, before_slice: &dyn Fn(u32)) -> Result<Store, Sto
         before_slice(slice);
     })?;
     Ok(receiver)
+}
+
+/// Returns checksums of everything except the history.
+fn current_data(store: &Store) -> Vec<u32> {
+    let now = KeyRev::end_of(store.revision());
+    let mut reads = vec![checksum(store.leases()), checksum(store.members())];
+    reads.extend([1, 2].map(|id| checksum(store.lease_keys(LeaseId(id), None, 1000))));
+    reads.extend((0..KEYS).map(|number| checksum(store.get(sample::key(number).as_bytes(), now))));
+    reads.into_iter().map(Result::unwrap).collect()
 }
 
 /// Returns a checksum of the result of each kind of read.
