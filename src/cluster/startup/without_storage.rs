@@ -59,7 +59,7 @@ pub fn open_without_storage(
         ),
         leases: Leases::new(options.limits.lease, &store)?,
         repairs: Arc::new(RepairLog::load(dir.path(), identity.incarnation)),
-        wal: Box::new(|_, _, _| {}),
+        wal: Box::new(|_, _, _, _| {}),
         board_tls: None,
         failure: Some(failure),
         options,
