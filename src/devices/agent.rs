@@ -392,6 +392,12 @@ impl DeviceAgent {
 
     fn drive(&mut self, name: String, level: Level) {
         match &self.devices[&name].kind {
+            HardwareKind::Program(_)
+                if self.cluster.is_disk_hung()
+                    && self.controller.needs_left_on_record(&name, level) =>
+            {
+                self.reject_unrecorded_level(&name, "the disk is hung");
+            }
             HardwareKind::Program(program)
                 if self.cluster.has_storage_failed()
                     && self.controller.needs_left_on_record(&name, level) =>
@@ -406,16 +412,18 @@ impl DeviceAgent {
     /// The record is normally written while the program runs, but a failed disk may reject it.
     fn record_and_drive_program(&mut self, name: String, program: Program, level: Level) {
         let marker = Marker::left_on(self.files.data_dir(), &name);
-        self.spawn(unblock(move || marker.set(true)), move |agent, now, result| match result {
+        self.spawn(unblock(move || marker.set(true)), move |agent, _, result| match result {
             Ok(()) => agent.drive_program(name, program, level),
-            Err(error) => {
-                let reason = format!(
-                    "cannot record that the output is on: {error}. With `run-at-startup = false`, \
-                     it would stay on after a power cut"
-                );
-                agent.controller.driven(now, &name, Err(EffectError::not_started(reason)));
-            }
+            Err(error) => agent.reject_unrecorded_level(&name, &error.to_string()),
         });
+    }
+
+    fn reject_unrecorded_level(&mut self, name: &str, cause: &str) {
+        let reason = format!(
+            "cannot record that the output is on: {cause}. With `run-at-startup = false`, it would \
+             stay on after a power cut"
+        );
+        self.controller.driven(self.now(), name, Err(EffectError::not_started(reason)));
     }
 
     fn drive_program(&mut self, name: String, program: Program, level: Level) {

@@ -21,6 +21,7 @@ const FLUSH: &str = "flush";
 const CONFIG: &str = "
     flush-interval = '1s'
     devices.lamp = { command = '$DIR/relay lamp' }
+    devices.valve = { command = '$DIR/relay valve', run-at-startup = false }
     devices.pump = { command = '$DIR/relay pump', failsafe = 'off', failsafe-after = '5s' }
 ";
 
@@ -100,6 +101,7 @@ fn a_single_board_rejects_writes_but_keeps_its_reads_and_devices() {
     assert_contains(&cli.fails("put alarm off --command-timeout=2s"), "has not finished a write");
     cli.run("gpio set m0/lamp off");
     wait_until_off(cluster.server(0), "lamp");
+    assert_contains(&cli.fails("gpio set m0/valve on --for 1h"), "cannot record");
     assert_watchdog_is_fed(&pings);
     assert_eq!(cluster.value(0, "alarm").as_deref(), Some("armed"));
 

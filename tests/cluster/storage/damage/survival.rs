@@ -1,5 +1,5 @@
 //! The same faults on one board, on a voter with a learner, and on three voters. The faulty board
-//! is `m0`, which leads.
+//! is `m0`, a voter.
 
 use std::fs;
 
@@ -7,17 +7,20 @@ use test_support::files::file_names;
 use test_support::{Cluster, require, wait};
 
 use super::fixture::{
-    DAMAGED, REPAIRED, assert_never_damaged, assert_writable, card_of, check_store,
+    DAMAGED, REPAIRED, assert_never_damaged, assert_writable, card_of, check_store, store_settings,
+    wait_until_repaired,
 };
 
 const UNFLUSHED: &str = "only-in-the-wal";
 
 fn start_boards(count: usize) -> Cluster {
     require::solder();
-    let mut cluster = Cluster::with_voters(if count == 2 { 1 } else { count });
-    if count == 2 {
-        cluster.join_learner();
+    if count != 2 {
+        return Cluster::with_voters(count);
     }
+
+    let mut cluster = Cluster::single_member(&["--voters=3"]);
+    cluster.join_learner();
     cluster
 }
 
@@ -114,4 +117,27 @@ fn a_single_board_cannot_notice_that_its_last_writes_are_gone() {
     assert_eq!(cluster.value(0, "alarm").as_deref(), Some("earlier"));
     assert_writable(&cluster, 0);
     assert_never_damaged(cluster.address(0));
+}
+
+#[test]
+#[ignore = "slow"]
+fn damaged_history_is_copied_from_another_board() {
+    const OUTDATED: &str = "an-outdated-value";
+
+    for count in 2..=3 {
+        let cluster = start_boards(count);
+        let revision = cluster
+            .client(0)
+            .retry(wait::TIMEOUT, |client| client.put(b"alarm", OUTDATED.as_bytes()));
+        cluster.put(0, "alarm", "armed");
+        store_settings(&cluster);
+
+        card_of(&cluster, 0).flip_in_database(OUTDATED);
+        // This succeeds only if the check after the start has already led to a repair.
+        let _ = check_store(cluster.address(0));
+
+        wait_until_repaired(&cluster, 0);
+        let value = cluster.cli(0).retry(format!("get alarm --rev={revision} --print-value-only"));
+        assert_eq!(value.trim(), OUTDATED);
+    }
 }
