@@ -144,7 +144,7 @@ pub const KEYS: &[Key] = &[
         .in_profiles()
         .help("Milliseconds without a heartbeat before an election starts"),
     Key::supported("Cluster", "auto-repair", "BOOL").default("true").switch().help(
-        "Repair damaged storage with a copy from another member. If false, a damaged member \
+        "Repair damaged storage automatically. If false, a damaged member \
          serves no data and keeps its files",
     ),
     Key::supported("Cluster", "strict-reconfig-check", "BOOL")
