@@ -17,6 +17,9 @@
 //! line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary is
 //! invoked as `etcdctl`. Invoked as `etcd`, it runs the server.
 
+#[macro_use(errln)]
+extern crate solder_base;
+
 #[macro_use]
 mod output;
 
@@ -32,6 +35,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use solder_base::logging::hide_secrets;
+use solder_base::terminal::progress::{self, Progress};
 use solder_config::Dialect;
 
 use self::commands::client;
@@ -49,8 +53,7 @@ use self::commands::tools::demo;
 // `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
 use self::output::printer::{Printer, Report, print_notice};
-use self::output::progress::Progress;
-use self::output::{Output, error_format, go, help, progress};
+use self::output::{Output, error_format, go, help};
 use self::support::error::{CliError, CliResult, Status};
 use self::support::error_code::ErrorCode;
 pub use self::support::error_code::error_codes;

@@ -57,7 +57,7 @@ pub use self::saved::{
 };
 pub use self::settings::ServiceSettings;
 pub use self::singletons::{
-    SingletonHolder, SingletonKeys, SingletonState, singletons, singletons_on,
+    SINGLETON_DROP_IN, UNITS_DIR, SingletonHolder, SingletonKeys, SingletonState, singletons, singletons_on,
 };
 
 /// Ends the first line of the response to `PUT /services/NAME` if the instance already had that

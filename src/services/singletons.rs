@@ -23,6 +23,11 @@ use solder_raft_store::store::{RecordRef, RevRecord};
 use crate::drain::{DRAINS_PREFIX, DrainTarget};
 use crate::{Instance, InstanceId, dns_label, validate_name};
 
+/// A drop-in keeps a unit from starting without its lock. It is in /etc, so that it also applies
+/// during boot and while the singleton is stopped.
+pub const UNITS_DIR: &str = "/etc/systemd/system";
+pub const SINGLETON_DROP_IN: &str = "zz-solder-singleton.conf";
+
 const PREFIX: &str = "singleton/";
 const HOLDERS: &str = ".holders";
 const BOARDS: &str = ".boards";

@@ -32,7 +32,7 @@ use clap::{Args, ValueEnum};
 
 use self::error::Retry;
 use self::state_dir::StateDir;
-pub(crate) use self::unit::{DROP_IN, UNITS_DIR};
+pub(crate) use solder_services::{SINGLETON_DROP_IN as DROP_IN, UNITS_DIR};
 use crate::{CliError, CliResult, Status};
 
 /// Exit status 2, which is the service's `RestartPreventExitStatus`.

@@ -13,6 +13,7 @@ use async_io::Timer;
 use solder_base::dbus::{self, Body, Bus, Message, Method};
 use solder_base::signal::within;
 use solder_base::system::{sync_directory, write_atomic};
+use solder_services::{SINGLETON_DROP_IN, UNITS_DIR};
 
 use super::error::{Result, SingletonError};
 use super::holder::UnitState;
@@ -20,9 +21,6 @@ use super::{tool, without_suffix};
 
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 
-/// The drop-in is in /etc, so that it also applies during boot and while the singleton is stopped.
-pub(crate) const UNITS_DIR: &str = "/etc/systemd/system";
-pub(crate) const DROP_IN: &str = "zz-solder-singleton.conf";
 
 /// How often to read the state of a unit that is starting or stopping.
 pub(super) const TRANSITION_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -63,13 +61,13 @@ impl Unit {
         );
 
         let dir = Path::new(UNITS_DIR).join(format!("{}.d", self.name));
-        let is_written = fs::read_to_string(dir.join(DROP_IN)).is_ok_and(|found| found == text);
+        let is_written = fs::read_to_string(dir.join(SINGLETON_DROP_IN)).is_ok_and(|found| found == text);
         if !is_written {
             write_drop_in(&dir, &text).map_err(|error| SingletonError::file(&dir, error))?;
         }
 
         let is_loaded = is_written
-            && self.show("DropInPaths").await?.contains(DROP_IN)
+            && self.show("DropInPaths").await?.contains(SINGLETON_DROP_IN)
             && self.show("NeedDaemonReload").await? == "no";
         if !is_loaded {
             tool::run("systemctl", &["daemon-reload"]).await?;
@@ -190,7 +188,7 @@ fn write_drop_in(dir: &Path, text: &str) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     sync_directory(Path::new(UNITS_DIR))?;
 
-    let path = dir.join(DROP_IN);
+    let path = dir.join(SINGLETON_DROP_IN);
     write_atomic(&path, text)?;
     fs::set_permissions(&path, Permissions::from_mode(0o644))
 }

@@ -56,10 +56,10 @@ impl ProgressLine {
 
 /// Shows a label and the elapsed time, or an amount once it is known. Dropping this erases the
 /// line.
-pub(crate) struct Progress(());
+pub struct Progress(());
 
 impl Progress {
-    pub(crate) fn start(label: impl Display) -> Progress {
+    pub fn start(label: impl Display) -> Progress {
         static REDRAW: Once = Once::new();
 
         if io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb") {
@@ -77,7 +77,7 @@ impl Progress {
     }
 
     /// Shows "`done` of `total`".
-    pub(crate) fn set_amount(&self, done: impl Display, total: impl Display) {
+    pub fn set_amount(&self, done: impl Display, total: impl Display) {
         show_amount(Amount::Text(format!("{done} of {total}")));
     }
 }
@@ -89,13 +89,13 @@ impl Drop for Progress {
 }
 
 /// Shows `label` and the elapsed time while `work` runs.
-pub(crate) fn during<T>(label: impl Display, work: impl FnOnce() -> T) -> T {
+pub fn during<T>(label: impl Display, work: impl FnOnce() -> T) -> T {
     let _progress = Progress::start(label);
     work()
 }
 
 /// Shows a bar in the current `Progress`, if there is one.
-pub(crate) fn set_fraction(done: u64, total: u64) {
+pub fn set_fraction(done: u64, total: u64) {
     let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100).min(100);
     show_amount(Amount::Percent(percent as usize));
 }
