@@ -10,7 +10,6 @@ pub mod logging;
 pub mod secret;
 pub mod signal;
 pub mod system;
-pub mod terminal;
 pub mod time_slice;
 pub mod tls;
 pub mod types;

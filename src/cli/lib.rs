@@ -3,7 +3,7 @@
 //!
 //! - `commands` has one module for each command, grouped by subject.
 //! - `output` formats responses, and writes to standard output and standard error.
-//! - `support` has the code that commands share, such as the client session, prompts and systemd.
+//! - `support` has the code that commands share, such as the client session and prompts.
 //!
 //! `output` and `support` do not import from `commands`.
 //!
@@ -18,7 +18,7 @@
 //! invoked as `etcdctl`. Invoked as `etcd`, it runs the server.
 
 #[macro_use(errln)]
-extern crate solder_base;
+extern crate solder_command;
 
 #[macro_use]
 mod output;
@@ -35,7 +35,10 @@ use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use solder_base::logging::hide_secrets;
-use solder_base::terminal::progress::{self, Progress};
+pub use solder_command::error_codes;
+use solder_command::{
+    CliError, CliResult, ErrorCode, Progress, Status, child, go, progress, store,
+};
 use solder_config::Dialect;
 
 use self::commands::client;
@@ -53,15 +56,12 @@ use self::commands::tools::demo;
 // `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
 use self::output::printer::{Printer, Report, print_notice};
-use self::output::{Output, error_format, go, help};
-use self::support::error::{CliError, CliResult, Status};
-use self::support::error_code::ErrorCode;
-pub use self::support::error_code::error_codes;
+use self::output::{Output, error_format, help};
 pub use self::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use self::support::globals::GlobalArgs;
 use self::support::session::{Session, os_bytes};
 use self::support::systemd::config_copy;
-use self::support::{argument_file, child, flags, secrets, store, values, verbs};
+use self::support::{argument_file, flags, secrets, values, verbs};
 
 /// The commit that the executable was built from, if it is known.
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();

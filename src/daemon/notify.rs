@@ -7,14 +7,7 @@ use std::env;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
-
-/// The status prefix of a board that is waiting for its operator. Released versions match this
-/// text.
-pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
-
-/// The status prefix of a board that has let the boot continue, but does not serve yet.
-/// `solder join` and the package's scripts match this text.
-pub const WAITING_PREFIX: &str = "waiting to ";
+use solder_base::system::local_server::{NOT_SERVING_PREFIX, WAITING_PREFIX};
 
 /// Returns true if a service manager, such as systemd, expects notifications from this process.
 pub fn has_service_manager() -> bool {

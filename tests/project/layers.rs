@@ -23,7 +23,7 @@ const LAYERS: &[LayeredDir] = &[
     LayeredDir {
         path: "base",
         bottom_up: &[
-            &["types", "system", "signal", "budget", "blocking", "terminal"],
+            &["types", "system", "signal", "budget", "blocking"],
             &["secret"],
             &["logging", "input"],
             &["tls", "dbus"],

@@ -13,7 +13,7 @@ pub use self::files::{
     with_suffix, write_atomic,
 };
 pub use self::owner::{
-    OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, write_as_owner,
+    Owner, OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, write_as_owner,
 };
 pub use self::priority::lower_priority;
 pub use self::sockets::{

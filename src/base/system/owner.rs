@@ -30,6 +30,28 @@ use super::if_exists;
 /// The limit also ends a cycle of links.
 const DEPTH_MAX: usize = 4;
 
+/// The user and group that own a data directory.
+#[derive(Clone, Copy)]
+pub struct Owner {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+impl Owner {
+    pub const ROOT: Owner = Owner { uid: 0, gid: 0 };
+
+    pub fn of(path: &Path) -> io::Result<Owner> {
+        let metadata = fs::metadata(path)?;
+        Ok(Owner { uid: metadata.uid(), gid: metadata.gid() })
+    }
+
+    /// Runs `work` without root's permissions, so that this user's links lead nowhere else.
+    pub fn run<T>(self, work: impl FnOnce() -> T) -> io::Result<T> {
+        let _user = act_as_user(self.uid, self.gid, &[])?;
+        Ok(work())
+    }
+}
+
 /// Until this is dropped, the thread has the identity of a directory's owner. Threads and programs
 /// that it starts inherit that identity, so do not hold the guard across an `await`.
 #[derive(Default)]

@@ -1,24 +1,15 @@
-//! Whether errors are printed as text or as JSON.
-//!
-//! The choice belongs to the whole process, because errors occur before the command line is parsed,
-//! and in code that has no `Printer`.
+//! Finds the output format before the command line is parsed, so that a usage error has it too.
 
 use std::ffi::{OsStr, OsString};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ValueEnum as _;
 use solder_base::input;
+pub(crate) use solder_command::error_format::is_json;
 
 use crate::Format;
 
-static IS_JSON: AtomicBool = AtomicBool::new(false);
-
 pub(crate) fn set(format: Format) {
-    IS_JSON.store(format == Format::Json, Ordering::Relaxed);
-}
-
-pub(crate) fn is_json() -> bool {
-    IS_JSON.load(Ordering::Relaxed)
+    solder_command::error_format::set_json(format == Format::Json);
 }
 
 /// Finds the format in a command line that may not parse. `default` applies without the flag. An

@@ -6,7 +6,6 @@ macro_rules! outln {
 }
 
 pub(crate) mod error_format;
-pub(crate) mod go;
 pub(crate) mod help;
 pub(crate) mod print;
 pub(crate) mod printer;
@@ -16,7 +15,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use solder_base::terminal::{escape_controls, escape_line};
+use solder_command::terminal::{escape_controls, escape_line};
 
 use crate::{CliError, ErrorCode, Format};
 
@@ -102,4 +101,3 @@ impl Drop for Output {
         self.flush();
     }
 }
-

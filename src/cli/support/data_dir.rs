@@ -31,9 +31,10 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 use rustix::process::{geteuid, getuid};
+pub(crate) use solder_base::system::Owner;
 use solder_base::system::{
-    OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, if_exists,
-    sync_directory, with_suffix, write_as_owner,
+    OwnerGuard, act_as_owner, check_links, foreign_link_error, if_exists, sync_directory,
+    with_suffix, write_as_owner,
 };
 use solder_base::types::crash_point;
 use solder_cluster::board::record::{self, BoardName};
@@ -43,28 +44,6 @@ use solder_cluster::startup;
 use solder_peer::TlsIdentity;
 
 use crate::{CliError, CliResult, Progress};
-
-/// The user and group that own a data directory.
-#[derive(Clone, Copy)]
-pub(crate) struct Owner {
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-}
-
-impl Owner {
-    pub(crate) const ROOT: Owner = Owner { uid: 0, gid: 0 };
-
-    pub(crate) fn of(path: &Path) -> io::Result<Owner> {
-        let metadata = fs::metadata(path)?;
-        Ok(Owner { uid: metadata.uid(), gid: metadata.gid() })
-    }
-
-    /// Runs `work` without root's permissions, so that this user's links lead nowhere else.
-    pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> io::Result<T> {
-        let _user = act_as_user(self.uid, self.gid, &[])?;
-        Ok(work())
-    }
-}
 
 /// Reads an optional fact from a data directory, with the permissions of its owner.
 pub(crate) fn inspect<T>(dir: &Path, read: impl FnOnce(&Path) -> Option<T>) -> Option<T> {

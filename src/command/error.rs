@@ -11,12 +11,11 @@ use solder_client::client::{ClientError, ErrorKind};
 
 use super::store::DEADLINE_EXCEEDED;
 use super::systemd::server_down;
-use crate::ErrorCode;
-use crate::output::error_format;
+use crate::{ErrorCode, error_format};
 
 /// etcdctl's exit statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Status {
+pub enum Status {
     Error = 1,
     BadConnection = 2,
     InvalidInput = 3,
@@ -54,8 +53,8 @@ enum Visibility {
 /// itself. `Display` gives the message without its prefix, for use inside another message.
 #[derive(Clone, Debug, derive_more::Display)]
 #[display("{message}")]
-pub(crate) struct CliError {
-    pub(crate) status: Status,
+pub struct CliError {
+    pub status: Status,
     /// Overrides the code that follows from `cause` or `status`.
     code: Option<ErrorCode>,
     visibility: Visibility,
@@ -64,13 +63,13 @@ pub(crate) struct CliError {
     cause: Option<ClientError>,
     /// A request was sent, and the state of the cluster may explain why it failed. `Client::why`
     /// can diagnose that.
-    pub(crate) needs_diagnosis: bool,
+    pub needs_diagnosis: bool,
 }
 
-pub(crate) type CliResult<T = ()> = Result<T, CliError>;
+pub type CliResult<T = ()> = Result<T, CliError>;
 
 impl CliError {
-    pub(crate) fn new(status: Status, message: impl fmt::Display) -> CliError {
+    pub fn new(status: Status, message: impl fmt::Display) -> CliError {
         CliError {
             status,
             code: None,
@@ -83,37 +82,37 @@ impl CliError {
 
     /// Exits with `status` after the command has described the problem itself. Only JSON has an
     /// error message.
-    pub(crate) fn silent(status: Status) -> CliError {
+    pub fn silent(status: Status) -> CliError {
         CliError::new(status, "the command has failed. See its output").json_only()
     }
 
     /// An error from the server's code. It names members as the server's log does, and always has
     /// exit status 1.
-    pub(crate) fn daemon(error: impl Into<CliError>) -> CliError {
+    pub fn daemon(error: impl Into<CliError>) -> CliError {
         let error: CliError = error.into();
         CliError::other(with_member_names(error.to_string())).with_code(error.code())
     }
 
-    pub(crate) fn other(message: impl fmt::Display) -> CliError {
+    pub fn other(message: impl fmt::Display) -> CliError {
         CliError::new(Status::Error, message)
     }
 
-    pub(crate) fn usage(message: impl fmt::Display) -> CliError {
+    pub fn usage(message: impl fmt::Display) -> CliError {
         CliError::new(Status::BadArguments, message)
     }
 
-    pub(crate) fn invalid_input(message: impl fmt::Display) -> CliError {
+    pub fn invalid_input(message: impl fmt::Display) -> CliError {
         CliError::new(Status::InvalidInput, message)
     }
 
-    pub(crate) fn file(path: &Path, error: &io::Error) -> CliError {
+    pub fn file(path: &Path, error: &io::Error) -> CliError {
         CliError::other(format!("{}: {error}", path.display())).with_code(ErrorCode::of_io(error))
     }
 
     /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the
     /// connection itself failed, the message gives troubleshooting advice instead. A write with an
     /// unknown outcome normally still goes to `describe`.
-    pub(crate) fn request(
+    pub fn request(
         status: Status,
         error: &ClientError,
         describe: impl FnOnce(&ClientError) -> String,
@@ -123,7 +122,7 @@ impl CliError {
     }
 
     /// Converts a failed request for `/page/`, whose rejections are worded for a browser.
-    pub(crate) fn web_ui_request(error: &ClientError) -> CliError {
+    pub fn web_ui_request(error: &ClientError) -> CliError {
         const UNAUTHORIZED: &str = "the access token or password is missing, wrong or no longer \
             valid\nRun `solder access new NAME` on a board and `solder login` here, or use --user";
 
@@ -134,17 +133,17 @@ impl CliError {
     }
 
     /// Records the failed request that the message describes.
-    pub(crate) fn caused_by(self, error: ClientError) -> CliError {
+    pub fn caused_by(self, error: ClientError) -> CliError {
         CliError { cause: Some(error), ..self }
     }
 
     /// Sets the code that scripts see. The exit status stays.
-    pub(crate) fn with_code(self, code: ErrorCode) -> CliError {
+    pub fn with_code(self, code: ErrorCode) -> CliError {
         CliError { code: Some(code), ..self }
     }
 
     /// Corrects the code for a command that writes nothing, and so has no unknown outcome.
-    pub(crate) fn of_read(self) -> CliError {
+    pub fn of_read(self) -> CliError {
         match (self.code(), self.cause()) {
             (ErrorCode::OutcomeUnknown, Some(ClientError::Broken { .. })) => {
                 self.with_code(ErrorCode::ConnectionLost)
@@ -155,39 +154,39 @@ impl CliError {
     }
 
     /// Leaves the error out of text output, which already shows the problem.
-    pub(crate) fn json_only(self) -> CliError {
+    pub fn json_only(self) -> CliError {
         CliError { visibility: Visibility::JsonOnly, ..self }
     }
 
-    pub(crate) fn diagnose_if(self, needs_diagnosis: bool) -> CliError {
+    pub fn diagnose_if(self, needs_diagnosis: bool) -> CliError {
         CliError { needs_diagnosis, ..self }
     }
 
-    pub(crate) fn map_message(self, change: impl FnOnce(&str) -> String) -> CliError {
+    pub fn map_message(self, change: impl FnOnce(&str) -> String) -> CliError {
         CliError { message: change(&self.message), ..self }
     }
 
     /// Appends a diagnosis or advice, without repeating text that the message already has.
-    pub(crate) fn with_explanation(self, explanation: &str) -> CliError {
+    pub fn with_explanation(self, explanation: &str) -> CliError {
         self.map_message(|message| append_reason(message, explanation))
     }
 
-    pub(crate) fn cause(&self) -> Option<&ClientError> {
+    pub fn cause(&self) -> Option<&ClientError> {
         self.cause.as_ref()
     }
 
     /// The kind of the failed request, or `Other` if no request has failed.
-    pub(crate) fn kind(&self) -> ErrorKind {
+    pub fn kind(&self) -> ErrorKind {
         self.cause().map_or(ErrorKind::Other, ClientError::kind)
     }
 
-    pub(crate) fn code(&self) -> ErrorCode {
+    pub fn code(&self) -> ErrorCode {
         let code = self.code.or_else(|| self.cause().map(ErrorCode::of_request));
         code.unwrap_or(self.status.default_code())
     }
 
     /// The error as it is printed: the message with its prefix, or a JSON object.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         self.line_with_status(self.status as i32)
     }
 
@@ -203,7 +202,7 @@ impl CliError {
 
     /// Prints the error to standard error. Returning the result from a command sets the exit
     /// status, and does not print the error again.
-    pub(crate) fn print(self) -> CliError {
+    pub fn print(self) -> CliError {
         let is_visible = match self.visibility {
             Visibility::Always => true,
             Visibility::JsonOnly => error_format::is_json(),
@@ -216,7 +215,7 @@ impl CliError {
     }
 
     /// Prints the error, and exits with a status that is not Solder's own, such as a child's.
-    pub(crate) fn exit_with(self, status: i32) -> ! {
+    pub fn exit_with(self, status: i32) -> ! {
         errln!("{}", self.line_with_status(status));
         std::process::exit(status)
     }
@@ -269,12 +268,12 @@ fn group_by_reason(attempts: &[(String, String)]) -> Vec<(String, String)> {
 
 /// Whether the server rejected a request because authentication is enabled and the client sent no
 /// credentials.
-pub(crate) fn needs_login(error: &ClientError) -> bool {
+pub fn needs_login(error: &ClientError) -> bool {
     error.kind() == ErrorKind::Auth(AuthError::UserNameEmpty)
 }
 
 /// Whether a diagnostic request to the cluster could explain this error.
-pub(crate) fn needs_diagnosis(error: &ClientError) -> bool {
+pub fn needs_diagnosis(error: &ClientError) -> bool {
     let ClientError::Refused { code, .. } = error else {
         return *error == ClientError::DeadlineExceeded;
     };

@@ -7,7 +7,7 @@ use super::settings::config_context;
 use crate::CliResult;
 
 /// Reads the config files with the unit's flags and environment, but does not parse them.
-pub(crate) fn sources() -> CliResult<Sources> {
+pub fn sources() -> CliResult<Sources> {
     let mut host = config_context(&Flags::default())?;
 
     // In a chroot, no systemd describes the unit.

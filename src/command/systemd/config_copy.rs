@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::system::{create_private, if_exists, with_suffix, write_atomic};
 use solder_config::Sources;
 
-pub(crate) const RUNTIME_FILE: &str = "/run/solder-config.json";
+pub const RUNTIME_FILE: &str = "/run/solder-config.json";
 const DURABLE_FILE: &str = "/etc/solder/.last-start.json";
 
 /// systemd points this link at the invocation ID, from `ExecStartPre=` until after `ExecStopPost=`.
@@ -34,27 +34,27 @@ const INVOCATION_LINK: &str = "/run/systemd/units/invocation:solder.service";
     "cannot write {DURABLE_FILE}: {0}. If the config file is invalid after a power cut, outputs \
      may stay on, or Solder may start with outdated settings."
 )]
-pub(crate) struct PersistError(io::Error);
+pub struct PersistError(io::Error);
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct ConfigCopy {
+pub struct ConfigCopy {
     /// systemd's ID of the start that this copy is for. It is empty in the durable file.
     invocation: String,
     /// False if a wrapper starts the server, so that its flags and environment are not known.
-    pub(crate) is_complete: bool,
-    pub(crate) sources: Sources,
+    pub is_complete: bool,
+    pub sources: Sources,
     /// What a reload is about to replace `sources` with. Only the durable file has this. If it is
     /// set after a power cut, the server may have run either configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) next: Option<Sources>,
+    pub next: Option<Sources>,
     /// The error in the config files or variables, if `sources` is an earlier configuration that
     /// runs in their place. Only the runtime file has this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fallback_reason: Option<String>,
+    pub fallback_reason: Option<String>,
 }
 
 impl ConfigCopy {
-    pub(crate) fn new(sources: Sources, is_complete: bool) -> ConfigCopy {
+    pub fn new(sources: Sources, is_complete: bool) -> ConfigCopy {
         ConfigCopy {
             invocation: String::new(),
             is_complete,
@@ -64,16 +64,16 @@ impl ConfigCopy {
         }
     }
 
-    pub(crate) fn fallback(sources: Sources, reason: String) -> ConfigCopy {
+    pub fn fallback(sources: Sources, reason: String) -> ConfigCopy {
         ConfigCopy { fallback_reason: Some(reason), ..ConfigCopy::new(sources, true) }
     }
 
-    pub(crate) fn with_next(&self, next: Sources) -> ConfigCopy {
+    pub fn with_next(&self, next: Sources) -> ConfigCopy {
         ConfigCopy { next: Some(next), ..self.clone() }
     }
 
     /// Returns the copy for the latest start. Unit files of older versions do not make a copy.
-    pub(crate) fn current() -> Option<ConfigCopy> {
+    pub fn current() -> Option<ConfigCopy> {
         let copy = read(RUNTIME_FILE)?;
         let is_stale =
             fs::read_link(INVOCATION_LINK).is_ok_and(|id| id != Path::new(&copy.invocation));
@@ -81,14 +81,14 @@ impl ConfigCopy {
     }
 
     /// Returns the last copy that was made, which may be from before a reboot.
-    pub(crate) fn previous() -> Option<ConfigCopy> {
+    pub fn previous() -> Option<ConfigCopy> {
         let copy = read(RUNTIME_FILE).or_else(|| read(DURABLE_FILE))?;
         // Each start decides for itself whether it needs a fallback.
         Some(ConfigCopy { fallback_reason: None, ..copy })
     }
 
     /// Makes this the current copy, which the group `gid` may read.
-    pub(crate) fn activate(&self, invocation: &str, gid: Option<u32>) -> io::Result<()> {
+    pub fn activate(&self, invocation: &str, gid: Option<u32>) -> io::Result<()> {
         let copy = ConfigCopy { invocation: invocation.to_owned(), next: None, ..self.clone() };
         let temporary = with_suffix(Path::new(RUNTIME_FILE), ".new");
 
@@ -100,7 +100,7 @@ impl ConfigCopy {
     }
 
     /// Atomically replaces this copy, which must be the current copy. Returns its successor.
-    pub(crate) fn replace(&self, sources: Sources) -> io::Result<ConfigCopy> {
+    pub fn replace(&self, sources: Sources) -> io::Result<ConfigCopy> {
         let successor = ConfigCopy::new(sources, self.is_complete);
         let gid = fs::metadata(RUNTIME_FILE)?.gid();
         successor.activate(&self.invocation, Some(gid))?;
@@ -108,7 +108,7 @@ impl ConfigCopy {
     }
 
     /// Saves this copy for the next boot.
-    pub(crate) fn persist(&self) -> Result<(), PersistError> {
+    pub fn persist(&self) -> Result<(), PersistError> {
         self.write_durable_file().map_err(PersistError)
     }
 
@@ -123,7 +123,7 @@ impl ConfigCopy {
 }
 
 /// Returns the invocation ID of `solder.service`, if this process is part of that unit.
-pub(crate) fn own_invocation() -> Option<String> {
+pub fn own_invocation() -> Option<String> {
     let own = env::var("INVOCATION_ID").ok()?;
     (fs::read_link(INVOCATION_LINK).ok()? == Path::new(&own)).then_some(own)
 }

@@ -1,14 +1,14 @@
-//! Writes a command's warnings and progress to standard error, and escapes text for terminals.
+//! Writes a command's warnings to standard error, and escapes text for terminals.
 //!
 //! Keys, values, names and errors come from other clients and boards. Control characters in them
 //! could make a terminal clear the screen, hide lines, or inject input. So a terminal gets escapes
 //! such as `\x1b`. Pipes and files get the bytes unchanged.
 
-pub mod progress;
-
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::io::{self, IsTerminal as _, Write as _};
+
+use crate::progress;
 
 /// Like `eprintln!`, but escapes control characters for a terminal.
 #[macro_export]

@@ -37,9 +37,9 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use solder_client::client::Turn;
 
 use self::channel::{Channel, Deadlines, Event, Request};
-pub(crate) use self::fork::exit_with_parent;
-pub(crate) use self::signals::{exit_by_signal, stop_signals, wait_for_stop};
-pub(crate) use self::supervisor::STOP_TIME;
+pub use self::fork::exit_with_parent;
+pub use self::signals::{exit_by_signal, stop_signals, wait_for_stop};
+pub use self::supervisor::STOP_TIME;
 use self::terminal::SavedTerminal;
 use self::tree::{Marker, ProcessTree};
 use crate::{CliError, ErrorCode, go};
@@ -48,7 +48,7 @@ use crate::{CliError, ErrorCode, go};
 const KILL_MARGIN_MAX: Duration = Duration::from_secs(1);
 
 /// A running command. Dropping it stops the command and its descendants.
-pub(crate) struct Child<'a> {
+pub struct Child<'a> {
     supervisor: Pid,
     channel: Async<Channel>,
     /// The command may run only while the lease of this turn lasts.
@@ -62,23 +62,23 @@ pub(crate) struct Child<'a> {
 
 /// How a command has ended. A command that was stopped may have status 0 although it has not
 /// finished its work.
-pub(crate) struct ChildExit {
-    pub(crate) status: ExitStatus,
+pub struct ChildExit {
+    pub status: ExitStatus,
     /// Whether this process has received a stop signal.
-    pub(crate) was_signaled: bool,
+    pub was_signaled: bool,
     /// Whether the caller has aborted the command, or the lease was not renewed in time.
-    pub(crate) was_aborted: bool,
+    pub was_aborted: bool,
 }
 
 /// Describes an error from `Child::spawn`.
-pub(crate) fn spawn_error(command: &Command, error: &io::Error) -> CliError {
+pub fn spawn_error(command: &Command, error: &io::Error) -> CliError {
     CliError::other(format!("{}: {}", command.get_program().display(), go::reason(error)))
         .with_code(ErrorCode::CommandFailed)
 }
 
 impl<'a> Child<'a> {
     /// Starts `command`. If there is a `turn`, the caller must keep renewing its lease.
-    pub(crate) fn spawn(command: &mut Command, turn: Option<&'a Turn<'a>>) -> io::Result<Self> {
+    pub fn spawn(command: &mut Command, turn: Option<&'a Turn<'a>>) -> io::Result<Self> {
         let terminal = SavedTerminal::save();
         let can_adopt = tree::adopt_orphans(true);
         let marker = (!can_adopt).then(|| Marker::add_to(command));
@@ -100,7 +100,7 @@ impl<'a> Child<'a> {
 
     /// Waits until the command has ended. A signal from `signals` asks the command to exit. If
     /// `abort` completes, the command is forced to exit.
-    pub(crate) async fn wait(
+    pub async fn wait(
         mut self,
         signals: Option<&Signals>,
         abort: impl Future<Output = ()>,

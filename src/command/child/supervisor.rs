@@ -22,7 +22,7 @@ const PARENT_GRACE: Duration = Duration::from_secs(2);
 const DESCENDANT_GRACE: Duration = Duration::from_secs(5);
 
 /// How long an orderly stop takes at most, if the command itself does not delay it.
-pub(crate) const STOP_TIME: Duration = PARENT_GRACE.saturating_add(DESCENDANT_GRACE);
+pub const STOP_TIME: Duration = PARENT_GRACE.saturating_add(DESCENDANT_GRACE);
 
 /// The time until SIGKILL after `Request::Abort`. The next holder may be running already.
 const ABORT_GRACE: Duration = Duration::from_millis(500);

@@ -16,13 +16,13 @@ const OUTCOME_FILE: &str = "/run/solder-reload.json";
 
 /// The end of the latest reload, with a text for the user.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Applied(String),
     Failed(String),
 }
 
 impl Outcome {
-    pub(crate) fn save(&self) -> io::Result<()> {
+    pub fn save(&self) -> io::Result<()> {
         write_atomic(Path::new(OUTCOME_FILE), &serde_json::to_string(self)?)
     }
 
@@ -32,15 +32,14 @@ impl Outcome {
 }
 
 /// Returns once the service runs with the current config files. The caller must be root.
-#[cfg(feature = "gpio")]
-pub(crate) fn reload_service() -> CliResult {
+pub fn reload_service() -> CliResult {
     reload_with_summary()?;
     Ok(())
 }
 
 /// Reloads the service, and returns what has changed. There is no summary if the operator has
 /// replaced the unit's reload command.
-pub(crate) fn reload_with_summary() -> CliResult<Option<String>> {
+pub fn reload_with_summary() -> CliResult<Option<String>> {
     match run_reload_job()? {
         Some(summary) => Ok(Some(summary)),
         // systemd merges a reload into a start that is in progress, although the server may have

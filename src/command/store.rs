@@ -19,29 +19,29 @@ const PAGE_KEYS_MAX: i64 = 2048;
 
 /// gRPC status codes that `ClientError` has no constant for. `RESOURCE_EXHAUSTED` is a full store
 /// or too many requests.
-pub(crate) const UNKNOWN: u32 = 2;
-pub(crate) const DEADLINE_EXCEEDED: u32 = 4;
-pub(crate) const PERMISSION_DENIED: u32 = 7;
-pub(crate) const RESOURCE_EXHAUSTED: u32 = 8;
+pub const UNKNOWN: u32 = 2;
+pub const DEADLINE_EXCEEDED: u32 = 4;
+pub const PERMISSION_DENIED: u32 = 7;
+pub const RESOURCE_EXHAUSTED: u32 = 8;
 
 /// A request to read `range` at `revision`, where 0 means the newest revision.
-pub(crate) fn range_at(range: KeyRange, revision: i64) -> RangeRequest {
+pub fn range_at(range: KeyRange, revision: i64) -> RangeRequest {
     RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
 }
 
 /// Like `range_at`, but reads no values.
-pub(crate) fn keys_at(range: KeyRange, revision: i64) -> RangeRequest {
+pub fn keys_at(range: KeyRange, revision: i64) -> RangeRequest {
     RangeRequest { keys_only: true, ..range_at(range, revision) }
 }
 
 /// A request to watch `range`. If `start_revision` is 0, the watch starts with the next change.
-pub(crate) fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest {
+pub fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest {
     let KeyRange { key, range_end } = range;
     WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
 }
 
 /// Appends a `/` to a prefix, unless the prefix is empty or already ends with one.
-pub(crate) fn directory(prefix: &[u8]) -> Vec<u8> {
+pub fn directory(prefix: &[u8]) -> Vec<u8> {
     if prefix.is_empty() || prefix.ends_with(b"/") {
         prefix.to_vec()
     } else {
@@ -49,11 +49,11 @@ pub(crate) fn directory(prefix: &[u8]) -> Vec<u8> {
     }
 }
 
-pub(crate) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
+pub fn revision_of(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().map_or(0, |header| header.revision)
 }
 
-pub(crate) async fn get(
+pub async fn get(
     client: &Client,
     key: &Bytes,
     revision: i64,
@@ -64,33 +64,33 @@ pub(crate) async fn get(
 }
 
 /// Grants a lease, and returns its ID.
-pub(crate) async fn grant(client: &Client, ttl_s: i64) -> Result<i64, ClientError> {
+pub async fn grant(client: &Client, ttl_s: i64) -> Result<i64, ClientError> {
     Ok(client.lease_grant(&rpc::LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?.id)
 }
 
-pub(crate) fn put_request(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
+pub fn put_request(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
     PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
 }
 
-pub(crate) fn put(key: Bytes, value: impl Into<Bytes>, lease: i64) -> RequestOp {
+pub fn put(key: Bytes, value: impl Into<Bytes>, lease: i64) -> RequestOp {
     RequestOp::Put(PutRequest { lease, ..put_request(key, value) })
 }
 
-pub(crate) fn delete(key: Bytes) -> RequestOp {
+pub fn delete(key: Bytes) -> RequestOp {
     RequestOp::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
 }
 
 /// A condition that the key's mod revision is `revision`. With 0, the key must not exist.
-pub(crate) fn mod_revision_is(key: &Bytes, revision: i64) -> Compare {
+pub fn mod_revision_is(key: &Bytes, revision: i64) -> Compare {
     equal(key, CompareTarget::Mod, CompareOperand::ModRevision(revision))
 }
 
-pub(crate) fn has_code(error: &ClientError, wanted: u32) -> bool {
+pub fn has_code(error: &ClientError, wanted: u32) -> bool {
     matches!(error, ClientError::Refused { code, .. } if *code == wanted)
 }
 
 /// Like `ClientError::kind`, but also classifies why a server has canceled a `ChangeStream`.
-pub(crate) fn error_kind(error: &ClientError) -> ErrorKind {
+pub fn error_kind(error: &ClientError) -> ErrorKind {
     match (error.kind(), error) {
         (ErrorKind::Other, ClientError::Broken { what, .. }) => ErrorKind::of_message(what),
         (kind, _) => kind,
@@ -99,41 +99,41 @@ pub(crate) fn error_kind(error: &ClientError) -> ErrorKind {
 
 /// Whether a retry can succeed, on another member or at a newer revision. `OUT_OF_RANGE` means that
 /// the requested revision is compacted or does not exist yet.
-pub(crate) fn is_retryable(error: &ClientError) -> bool {
+pub fn is_retryable(error: &ClientError) -> bool {
     error.is_transient()
         || has_code(error, ClientError::OUT_OF_RANGE)
         || has_code(error, DEADLINE_EXCEEDED)
 }
 
 /// Iterates over a range in key order, at a single revision, with one page in memory at a time.
-pub(crate) struct RangeCursor<'a> {
+pub struct RangeCursor<'a> {
     client: &'a Client,
     request: RangeRequest,
     page: VecDeque<KeyValue>,
     has_more: bool,
     /// The number of keys in the range. It is known after the first `next`.
-    pub(crate) total: Option<i64>,
+    pub total: Option<i64>,
 }
 
 impl<'a> RangeCursor<'a> {
-    pub(crate) fn new(client: &'a Client, request: RangeRequest) -> RangeCursor<'a> {
+    pub fn new(client: &'a Client, request: RangeRequest) -> RangeCursor<'a> {
         let limit = if request.keys_only { PAGE_KEYS_MAX } else { PAGE_KEYS_FIRST };
         let request = RangeRequest { limit, ..request };
         RangeCursor { client, request, page: VecDeque::new(), has_more: true, total: None }
     }
 
     /// The revision that is read. It is known after the first `next`.
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.request.revision
     }
 
-    pub(crate) async fn next(&mut self) -> Result<Option<KeyValue>, ClientError> {
+    pub async fn next(&mut self) -> Result<Option<KeyValue>, ClientError> {
         self.next_if(|_| true).await
     }
 
     /// Returns the next key only if `is_wanted` accepts it, and otherwise leaves it for a later
     /// call. A page that is too large or times out is read again with a single key.
-    pub(crate) async fn next_if(
+    pub async fn next_if(
         &mut self,
         is_wanted: impl FnOnce(&Bytes) -> bool,
     ) -> Result<Option<KeyValue>, ClientError> {
@@ -179,7 +179,7 @@ impl<'a> RangeCursor<'a> {
 
 /// Watches several ranges on one connection. Unlike `Watch`, it does not reconnect, because the
 /// next server may have different data, for example after a restore.
-pub(crate) struct ChangeStream {
+pub struct ChangeStream {
     stream: Stream,
     /// The last message was a fragment, so the next message continues or ends it.
     is_mid_revision: bool,
@@ -188,7 +188,7 @@ pub(crate) struct ChangeStream {
 impl ChangeStream {
     /// Watches `ranges` for the changes after `revision`. The stream ends if the member loses its
     /// leader.
-    pub(crate) async fn after(
+    pub async fn after(
         client: &Client,
         ranges: &[KeyRange],
         revision: i64,
@@ -209,7 +209,7 @@ impl ChangeStream {
 
     /// Returns the next message with events, or an empty message that ends a fragmented revision.
     /// Returns `None` if the required history was compacted. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
+    pub async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         let reason = loop {
             match self.stream.next::<WatchResponse>().await? {
                 Some(response) if response.compact_revision > 0 => return Ok(None),

@@ -102,7 +102,7 @@ impl Launch<'_> {
 
 /// Makes the kernel kill this process when the thread that spawned it exits. No signal is sent if
 /// that has already happened, so this fails if the parent's PID is no longer `parent`.
-pub(crate) fn exit_with_parent(parent: i32) -> io::Result<()> {
+pub fn exit_with_parent(parent: i32) -> io::Result<()> {
     set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     if Pid::as_raw(getppid()) == parent { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
 }

@@ -25,7 +25,7 @@ const UNAUTHENTICATED: u32 = 16;
 /// The `code` of an error in JSON. The comments on the variants appear in the command reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum ErrorCode {
+pub enum ErrorCode {
     /// The command line is wrong.
     Usage,
     /// A value, a file or standard input is not valid.
@@ -98,7 +98,7 @@ pub fn error_codes() -> Vec<(String, String)> {
 
 impl ErrorCode {
     /// Classifies an error of this machine, if its type has a code.
-    pub(crate) fn of_local(error: &dyn Any) -> Option<ErrorCode> {
+    pub fn of_local(error: &dyn Any) -> Option<ErrorCode> {
         if error.is::<ConfigError>() {
             return Some(ErrorCode::InvalidConfig);
         }
@@ -111,7 +111,7 @@ impl ErrorCode {
         error.downcast_ref().map(ErrorCode::of_io)
     }
 
-    pub(crate) fn of_io(error: &io::Error) -> ErrorCode {
+    pub fn of_io(error: &io::Error) -> ErrorCode {
         match error.kind() {
             io::ErrorKind::NotFound => ErrorCode::NotFound,
             io::ErrorKind::AlreadyExists => ErrorCode::AlreadyExists,
@@ -123,7 +123,7 @@ impl ErrorCode {
 
     /// Classifies a failed request. A timeout does not show whether the request was a write, so the
     /// safe assumption is that it was. `CliError::of_read` corrects that.
-    pub(crate) fn of_request(error: &ClientError) -> ErrorCode {
+    pub fn of_request(error: &ClientError) -> ErrorCode {
         let kind = error.kind();
         match error {
             ClientError::Refused { code, .. } => {
@@ -139,7 +139,7 @@ impl ErrorCode {
     }
 
     /// Classifies the server's errors whose gRPC code is not specific enough.
-    pub(crate) fn of_kind(kind: ErrorKind) -> Option<ErrorCode> {
+    pub fn of_kind(kind: ErrorKind) -> Option<ErrorCode> {
         Some(match kind {
             ErrorKind::Auth(error) => return ErrorCode::of_auth(error),
             ErrorKind::PrivateKeys | ErrorKind::HttpStatus(403) => ErrorCode::PermissionDenied,

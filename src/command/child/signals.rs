@@ -11,18 +11,18 @@ use futures_lite::StreamExt as _;
 use crate::CliResult;
 
 /// Catches the signals that stop this process.
-pub(crate) fn stop_signals() -> io::Result<Signals> {
+pub fn stop_signals() -> io::Result<Signals> {
     Signals::new(accepted_stop_signals())
 }
 
 /// Waits for a stop signal.
-pub(crate) async fn wait_for_stop(signals: &mut Signals) -> CliResult {
+pub async fn wait_for_stop(signals: &mut Signals) -> CliResult {
     signals.next().await;
     Ok(())
 }
 
 /// Ends this process as if it had not caught `signal`.
-pub(crate) fn exit_by_signal(signal: Signal) -> ! {
+pub fn exit_by_signal(signal: Signal) -> ! {
     set_default_action(signal);
     // SAFETY: the default action runs no code of this process.
     unsafe { libc::raise(signal as i32) };

@@ -6,10 +6,9 @@ use async_io::Timer;
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
 use futures_lite::future::or;
-use solder_base::system::local_server;
+use solder_base::system::local_server::{self, WAITING_PREFIX};
 use solder_client::client::{Client, ClientError, Endpoint, Options};
 use solder_config::Settings;
-use solder_daemon::notify::WAITING_PREFIX;
 
 use super::deadline::{Deadline, NotReady};
 use super::{Restart, SystemctlError, Unit, UnitState};
@@ -19,10 +18,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// How long a server that needs no other board may take to start. The limit is generous, because a
 /// slow board may have to read a large store from its SD card.
-pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(600);
+pub const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The result of one poll of the server.
-pub(crate) enum PollResult<T> {
+pub enum PollResult<T> {
     /// Keep waiting, for this reason.
     Pending(String),
     Done(T),
@@ -30,7 +29,7 @@ pub(crate) enum PollResult<T> {
 
 /// Why a command stopped waiting for the server.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WaitError {
+pub enum WaitError {
     #[error(transparent)]
     Systemctl(#[from] SystemctlError),
     #[error("the service failed to start. Run `journalctl --unit=solder` for details")]
@@ -51,7 +50,7 @@ pub(crate) enum WaitError {
 }
 
 /// A client of the service's server.
-pub(crate) fn client(settings: &Settings) -> CliResult<Client> {
+pub fn client(settings: &Settings) -> CliResult<Client> {
     let address =
         local_server::local_address(&settings.clients.listen_client).ok_or_else(|| {
             CliError::other("the service does not listen for clients. Check --listen-client-urls")
@@ -61,7 +60,7 @@ pub(crate) fn client(settings: &Settings) -> CliResult<Client> {
 }
 
 /// Waits while the service starts. A server that waits for its cluster does not count as serving.
-pub(crate) async fn is_serving(unit: &Unit, restart: &Restart) -> bool {
+pub async fn is_serving(unit: &Unit, restart: &Restart) -> bool {
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
         match unit.poll_state(restart) {
@@ -75,7 +74,7 @@ pub(crate) async fn is_serving(unit: &Unit, restart: &Restart) -> bool {
 }
 
 /// Restarts the service after a command has undone its changes, and waits until it has started.
-pub(crate) fn restart_after_rollback(unit: &Unit) -> CliResult {
+pub fn restart_after_rollback(unit: &Unit) -> CliResult {
     let restart = unit.restart()?;
     if async_io::block_on(is_serving(unit, &restart)) {
         errln!("Solder was restarted, which may have switched outputs. See `solder gpio list`");
@@ -88,7 +87,7 @@ pub(crate) fn restart_after_rollback(unit: &Unit) -> CliResult {
 /// Like `until` with `START_TIMEOUT`, for a command that catches `signals`. Also fails on SIGINT
 /// and SIGTERM, so that the caller can roll back. After SIGHUP, which a lost SSH connection sends,
 /// it keeps waiting.
-pub(crate) fn until_interrupted<T>(
+pub fn until_interrupted<T>(
     unit: &Unit,
     restart: &Restart,
     signals: &mut Signals,
@@ -107,7 +106,7 @@ pub(crate) fn until_interrupted<T>(
 /// the new run.
 ///
 /// Fails if the service fails, the server stays unresponsive, or `timeout` passes.
-pub(crate) async fn until<T>(
+pub async fn until<T>(
     unit: &Unit,
     restart: &Restart,
     timeout: Option<Duration>,

@@ -12,15 +12,15 @@ pub(super) struct Credentials {
 }
 
 /// Holds `None` if the unit names no local user. The caller's own permissions then apply.
-pub(crate) struct ServiceUser(Option<Credentials>);
+pub struct ServiceUser(Option<Credentials>);
 
 impl ServiceUser {
-    pub(crate) fn of(unit: Option<&Unit>) -> ServiceUser {
+    pub fn of(unit: Option<&Unit>) -> ServiceUser {
         ServiceUser(unit.and_then(Unit::credentials))
     }
 
     /// Falls back to root's permissions, because the service must start in any case.
-    pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         let Some(Credentials { uid, gid, groups }) = &self.0 else { return work() };
 
         let _user = act_as_user(*uid, *gid, groups).inspect_err(|error| {

@@ -1,15 +1,15 @@
 //! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the
 //! service's settings, reload it, and wait for it after a restart.
 
-pub(crate) mod config_copy;
-pub(crate) mod config_edit;
+pub mod config_copy;
+pub mod config_edit;
 mod deadline;
-pub(crate) mod exec_start;
-pub(crate) mod next_start;
-pub(crate) mod poll;
-pub(crate) mod reload;
-pub(crate) mod service_user;
-pub(crate) mod settings;
+pub mod exec_start;
+pub mod next_start;
+pub mod poll;
+pub mod reload;
+pub mod service_user;
+pub mod settings;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,14 +18,13 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use solder_base::system::is_own_address;
+use solder_base::system::local_server::{NOT_SERVING_PREFIX, WAITING_PREFIX};
 use solder_client::client::Endpoint;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::SERVER_DOWN;
-use solder_daemon::notify;
 
 use self::config_copy::ConfigCopy;
-#[cfg(feature = "gpio")]
-pub(crate) use self::reload::reload_service;
+pub use self::reload::reload_service;
 use crate::progress;
 
 const UNIT: &str = "solder.service";
@@ -35,7 +34,7 @@ const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,I
                           StateDirectory";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SystemctlError {
+pub enum SystemctlError {
     #[error("cannot run systemctl: {0}")]
     Spawn(io::Error),
     #[error("systemctl {verb}: {stderr}")]
@@ -48,22 +47,22 @@ pub(crate) enum SystemctlError {
 }
 
 /// The properties of `solder.service` at the time of `find`.
-pub(crate) struct Unit {
+pub struct Unit {
     properties: BTreeMap<String, String>,
     /// The service is active, starting or reloading.
-    pub(crate) is_running: bool,
+    pub is_running: bool,
 }
 
 /// Holds the systemd invocation ID from before a restart. The default value means that there was no
 /// restart.
 #[derive(Default)]
-pub(crate) struct Restart {
+pub struct Restart {
     old_invocation: String,
 }
 
 /// The current state of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum UnitState {
+pub enum UnitState {
     /// The old process is still stopping, or the new process has not started.
     Restarting,
     /// The server is not ready yet. Holds its status text.
@@ -75,7 +74,7 @@ pub(crate) enum UnitState {
 
 impl Unit {
     /// Returns `None` if there is no such unit or no systemd.
-    pub(crate) fn find() -> Option<Unit> {
+    pub fn find() -> Option<Unit> {
         let properties = show_properties().ok()?;
         if properties.get("LoadState")? == "not-found" {
             return None;
@@ -93,11 +92,11 @@ impl Unit {
 
     /// A file that exists while the board has only some files of a backup. systemd does not start
     /// the service then.
-    pub(crate) fn unfinished_restore(&self) -> PathBuf {
+    pub fn unfinished_restore(&self) -> PathBuf {
         self.config_dir().join(".unfinished-restore")
     }
 
-    pub(crate) fn check_no_unfinished_restore(&self) -> Result<(), SystemctlError> {
+    pub fn check_no_unfinished_restore(&self) -> Result<(), SystemctlError> {
         if self.unfinished_restore().exists() {
             Err(SystemctlError::UnfinishedRestore)
         } else {
@@ -106,7 +105,7 @@ impl Unit {
     }
 
     /// Restarts the service without waiting. `poll_state` tells when the server is ready.
-    pub(crate) fn restart(&self) -> Result<Restart, SystemctlError> {
+    pub fn restart(&self) -> Result<Restart, SystemctlError> {
         self.check_no_unfinished_restore()?;
         let old_invocation = show_properties()?.remove("InvocationID").unwrap_or_default();
         systemctl(&["restart", "--no-block", UNIT])?;
@@ -114,12 +113,12 @@ impl Unit {
     }
 
     /// Stops the service and waits until the process has exited.
-    pub(crate) fn stop(&self) -> Result<(), SystemctlError> {
+    pub fn stop(&self) -> Result<(), SystemctlError> {
         progress::during("stopping the service", || systemctl(&["stop", UNIT]))?;
         Ok(())
     }
 
-    pub(crate) fn poll_state(&self, restart: &Restart) -> Result<UnitState, SystemctlError> {
+    pub fn poll_state(&self, restart: &Restart) -> Result<UnitState, SystemctlError> {
         let state = parse_state(&show_properties()?, &restart.old_invocation);
 
         // The caller expects the server to run the config files, which it may just have edited.
@@ -134,7 +133,7 @@ impl Unit {
 
 /// Explains why these endpoints accept no connections. If the service is installed, the advice
 /// avoids `solder serve`, which would start a second, empty store.
-pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
+pub fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
     let unit = if endpoints.into_iter().any(is_local_endpoint) { Unit::find() } else { None };
     let Some(unit) = unit else {
         return SERVER_DOWN
@@ -182,10 +181,10 @@ fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> U
 
     // "active" does not imply that the server serves. Its status text says if it is still waiting.
     match (property("ActiveState"), property("SubState")) {
-        ("active", _) if property("StatusText").starts_with(notify::WAITING_PREFIX) => {
+        ("active", _) if property("StatusText").starts_with(WAITING_PREFIX) => {
             UnitState::Starting(status_text())
         }
-        ("active", _) => match property("StatusText").strip_prefix(notify::NOT_SERVING_PREFIX) {
+        ("active", _) => match property("StatusText").strip_prefix(NOT_SERVING_PREFIX) {
             Some(reason) => UnitState::Failed(reason.to_owned()),
             None => UnitState::Ready,
         },
@@ -203,7 +202,7 @@ fn show_properties() -> Result<BTreeMap<String, String>, SystemctlError> {
     Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
 }
 
-pub(crate) fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {
+pub fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {
     // With its own process group, systemctl does not receive Ctrl-C, which could otherwise
     // interrupt a command that is undoing its changes.
     let output = Command::new("systemctl")
@@ -245,7 +244,7 @@ mod tests {
         assert_eq!(state("2", "active", "running", "why"), UnitState::Ready);
         let waiting = "waiting to join the cluster: no member responds";
         assert_eq!(state("2", "active", "running", waiting), UnitState::Starting(waiting.into()));
-        let held = format!("{}it was removed", notify::NOT_SERVING_PREFIX);
+        let held = format!("{NOT_SERVING_PREFIX}it was removed");
         assert_eq!(
             state("2", "active", "running", &held),
             UnitState::Failed("it was removed".into())

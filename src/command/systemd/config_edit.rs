@@ -17,7 +17,7 @@ use super::Unit;
 const PRIVATE_MODE: u32 = 0o640;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EditError {
+pub enum EditError {
     #[error("only root can change {path}. Run `sudo solder {command}`")]
     NeedsRoot { path: PathBuf, command: &'static str },
     #[error(
@@ -30,7 +30,7 @@ pub(crate) enum EditError {
 }
 
 /// Fails if this user may not replace or create `path`. `command` is the one to repeat with sudo.
-pub(crate) fn require_permission(path: &Path, command: &'static str) -> Result<(), EditError> {
+pub fn require_permission(path: &Path, command: &'static str) -> Result<(), EditError> {
     let path = follow_links(path);
     let nearest_directory = path.ancestors().skip(1).find(|directory| directory.exists());
 
@@ -42,7 +42,7 @@ pub(crate) fn require_permission(path: &Path, command: &'static str) -> Result<(
 }
 
 /// A change that was made to one file.
-pub(crate) struct FileEdit {
+pub struct FileEdit {
     path: PathBuf,
     group: u32,
     mode: u32,
@@ -52,11 +52,7 @@ pub(crate) struct FileEdit {
 
 impl FileEdit {
     /// Writes the file, or deletes it if `content` is `None`. A symlink stands for its target.
-    pub(crate) fn apply(
-        unit: &Unit,
-        path: &Path,
-        content: Option<&[u8]>,
-    ) -> Result<FileEdit, EditError> {
+    pub fn apply(unit: &Unit, path: &Path, content: Option<&[u8]>) -> Result<FileEdit, EditError> {
         let path = follow_links(path);
         let group = unit.group().ok_or(EditError::NoGroup)?;
         let original = if_exists(fs::read(&path))
@@ -68,8 +64,7 @@ impl FileEdit {
     }
 
     /// Like `apply`, for a change that adds no secret. The file keeps its group and its mode.
-    #[cfg(feature = "gpio")]
-    pub(crate) fn rewrite(path: &Path, content: &[u8]) -> Result<FileEdit, EditError> {
+    pub fn rewrite(path: &Path, content: &[u8]) -> Result<FileEdit, EditError> {
         let path = follow_links(path);
         let failed = |source| EditError::Write { path: path.clone(), source };
         let metadata = fs::metadata(&path).map_err(failed)?;
@@ -80,7 +75,7 @@ impl FileEdit {
         Ok(edit)
     }
 
-    pub(crate) fn undo(&self) -> Result<(), EditError> {
+    pub fn undo(&self) -> Result<(), EditError> {
         self.set_content(self.original.as_deref())
     }
 

@@ -20,7 +20,7 @@ use super::{UNIT, systemctl};
 
 /// Returns `None` if the flags are unknown, for example because a script starts the server. The
 /// caller must have the unit's environment.
-pub(crate) fn flags() -> Option<Flags> {
+pub fn flags() -> Option<Flags> {
     let property = systemctl(&["show", "--property=ExecStart", UNIT]).ok()?;
     let environment = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -31,7 +31,7 @@ pub(crate) fn flags() -> Option<Flags> {
 }
 
 /// Returns true if the service exists, and starts the same binary that this process runs.
-pub(crate) fn runs_this_binary() -> bool {
+pub fn runs_this_binary() -> bool {
     let property = systemctl(&["show", "--property=ExecStart", UNIT]).unwrap_or_default();
     let Some((_, rest)) = property.split_once("{ path=") else { return false };
     let (path, _) = rest.split_once(" ; ").unwrap_or_default();

@@ -63,7 +63,7 @@ impl Progress {
         static REDRAW: Once = Once::new();
 
         if io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb") {
-            let label = super::escape_line(&label.to_string());
+            let label = crate::terminal::escape_line(&label.to_string());
             let line =
                 ProgressLine { label, started: Instant::now(), amount: None, shown: String::new() };
             lock().insert(line).draw();

@@ -5,14 +5,14 @@ use std::num::IntErrorKind;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-pub(crate) use solder_client::client::reason;
+pub use solder_client::client::reason;
 
 /// Go's short escapes: the letters after the backslash, and the bytes that they stand for.
 const ESCAPE_LETTERS: &[u8; 9] = b"abfnrtv\\\"";
 const ESCAPED_BYTES: &[u8; 9] = b"\x07\x08\x0c\n\r\t\x0b\\\"";
 
 /// `%q`: text in double quotes, with escapes for characters that cannot be printed.
-pub(crate) fn quote(bytes: &[u8]) -> String {
+pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::from('"');
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
@@ -50,7 +50,7 @@ fn is_printable(char: char) -> bool {
 
 /// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes
 /// and escapes, and the rest.
-pub(crate) fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+pub fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if let Some(raw) = input.strip_prefix(b"`") {
         let end = raw.iter().position(|byte| *byte == b'`')?;
         return Some((raw[..end].to_vec(), &raw[end + 1..]));
@@ -106,12 +106,12 @@ fn digits(input: &[u8], count: usize, radix: u32) -> Option<(u32, &[u8])> {
 }
 
 /// `--hex`: every byte as `\x6b`.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
 }
 
 /// `1.5s`, `923.802µs`, `1m0.5s`.
-pub(crate) fn duration(duration: Duration) -> String {
+pub fn duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let small = |unit: u128, name| format!("{}{name}", fraction(nanos, unit));
 
@@ -141,7 +141,7 @@ fn fraction(nanos: u128, unit: u128) -> String {
 }
 
 /// Describes how a process exited.
-pub(crate) fn exit_status(status: ExitStatus) -> String {
+pub fn exit_status(status: ExitStatus) -> String {
     match status.code() {
         Some(code) => format!("exit status {code}"),
         None => status.to_string(),
@@ -151,7 +151,7 @@ pub(crate) fn exit_status(status: ExitStatus) -> String {
 /// An invalid integer. The message has the wording of Go's `strconv` package, as in etcdctl.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {}", quote(text.as_bytes()), self.problem())]
-pub(crate) struct ParseIntError {
+pub struct ParseIntError {
     function: &'static str,
     text: String,
     is_out_of_range: bool,
@@ -168,12 +168,12 @@ impl ParseIntError {
     }
 }
 
-pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, ParseIntError> {
+pub fn parse_int(text: &str, radix: u32) -> Result<i64, ParseIntError> {
     i64::from_str_radix(text, radix)
         .map_err(|error| ParseIntError::new("ParseInt", text, error.kind()))
 }
 
-pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, ParseIntError> {
+pub fn parse_uint(text: &str, radix: u32) -> Result<u64, ParseIntError> {
     let number = u64::from_str_radix(text, radix)
         .map_err(|error| ParseIntError::new("ParseUint", text, error.kind()))?;
 

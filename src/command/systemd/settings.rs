@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use solder_base::input::{self, TextError};
+use solder_base::system::Owner;
 use solder_base::system::if_exists;
 use solder_cluster::board::is_in_use;
 use solder_config::{ConfigError, Flags, HostInfo, Settings, Sources};
@@ -12,10 +13,9 @@ use solder_config::{ConfigError, Flags, HostInfo, Settings, Sources};
 use super::Unit;
 use super::config_copy::ConfigCopy;
 use super::service_user::Credentials;
-use crate::support::data_dir::Owner;
 
 /// The unit's `EnvironmentFile=`.
-pub(crate) const ENVIRONMENT_FILE: &str = "/etc/default/solder";
+pub const ENVIRONMENT_FILE: &str = "/etc/default/solder";
 
 const PASSWD_FILE: &str = "/etc/passwd";
 const GROUP_FILE: &str = "/etc/group";
@@ -27,7 +27,7 @@ const PASSWD_HOME_FIELD: usize = 5;
 const GROUP_MEMBERS_FIELD: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SettingsError {
+pub enum SettingsError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error("cannot read {ENVIRONMENT_FILE}: {0}. Run this command with sudo")]
@@ -40,7 +40,7 @@ pub(crate) enum SettingsError {
 
 /// Returns the environment to resolve settings in. This is the service's environment if there is a
 /// service, unless flags or variables describe another server that is started by hand.
-pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
+pub fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
     let current = HostInfo::detect()?;
     match Unit::find() {
         Some(unit) if !solder_config::has_explicit_settings(flags, &current) => {
@@ -51,7 +51,7 @@ pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
 }
 
 /// The data directory of this board's server.
-pub(crate) fn data_dir() -> Result<PathBuf, SettingsError> {
+pub fn data_dir() -> Result<PathBuf, SettingsError> {
     let flags = Flags::default();
 
     // The config file may have been edited since the service started. So prefer the copy that was
@@ -70,21 +70,21 @@ pub(crate) fn data_dir() -> Result<PathBuf, SettingsError> {
 
 impl Unit {
     /// Where `solder.toml` is.
-    pub(crate) fn config_dir(&self) -> PathBuf {
+    pub fn config_dir(&self) -> PathBuf {
         directory("CONFIGURATION_DIRECTORY", "/etc", self.property("ConfigurationDirectory"))
     }
 
-    pub(crate) fn state_dir(&self) -> PathBuf {
+    pub fn state_dir(&self) -> PathBuf {
         directory("STATE_DIRECTORY", "/var/lib", self.property("StateDirectory"))
     }
 
     /// Loads the service's settings.
-    pub(crate) fn settings(&self) -> Result<Settings, SettingsError> {
+    pub fn settings(&self) -> Result<Settings, SettingsError> {
         Ok(solder_config::resolve(&Flags::default(), &self.config_context()?)?)
     }
 
     /// Reads the config files in the service's environment.
-    pub(crate) fn sources(&self, flags: &Flags) -> Result<Sources, SettingsError> {
+    pub fn sources(&self, flags: &Flags) -> Result<Sources, SettingsError> {
         Ok(Sources::read(flags, &self.config_context()?, None)?)
     }
 
@@ -111,7 +111,7 @@ impl Unit {
 
     /// The UID and GID of the service. They come from the data directory if the service has created
     /// it, or else from the unit.
-    pub(crate) fn owner(&self, data: &Path) -> Option<Owner> {
+    pub fn owner(&self, data: &Path) -> Option<Owner> {
         if let Ok(owner) = Owner::of(data) {
             return Some(owner);
         }
@@ -135,14 +135,14 @@ impl Unit {
         Some(Credentials { uid, gid, groups })
     }
 
-    pub(crate) fn group(&self) -> Option<u32> {
+    pub fn group(&self) -> Option<u32> {
         match Owner::of(&self.state_dir()) {
             Ok(owner) => Some(owner.gid),
             Err(_) => self.named_group(),
         }
     }
 
-    pub(crate) fn require_owner(&self, data: &Path) -> Result<Owner, SettingsError> {
+    pub fn require_owner(&self, data: &Path) -> Result<Owner, SettingsError> {
         self.owner(data).ok_or(SettingsError::NoUser)
     }
 
@@ -153,18 +153,18 @@ impl Unit {
 
 /// Translates between the names and IDs of users or groups.
 #[derive(Clone, Copy)]
-pub(crate) enum Accounts {
+pub enum Accounts {
     Users,
     Groups,
 }
 
 impl Accounts {
-    pub(crate) fn id(self, name: &str) -> Option<u32> {
+    pub fn id(self, name: &str) -> Option<u32> {
         lookup_id(&self.database(), name)
     }
 
     /// Returns the number if the ID has no name.
-    pub(crate) fn name(self, id: u32) -> String {
+    pub fn name(self, id: u32) -> String {
         let id = id.to_string();
         let database = self.database();
         let line = database.lines().find(|line| line.split(':').nth(ID_FIELD) == Some(&id));
