@@ -7,5 +7,6 @@ pub(crate) mod gpio;
 pub(crate) mod keys;
 pub(crate) mod server;
 pub(crate) mod service;
+#[path = "../../tools/singleton/mod.rs"]
 pub(crate) mod singleton;
 pub(crate) mod tools;

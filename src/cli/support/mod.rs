@@ -9,6 +9,7 @@ pub(crate) mod flags;
 pub(crate) mod globals;
 pub(crate) mod if_needed;
 pub(crate) mod login;
+#[path = "../../tools/problem.rs"]
 pub(crate) mod problem;
 pub(crate) mod prompt;
 pub(crate) mod saved_logins;

@@ -21,7 +21,6 @@ use super::{tool, without_suffix};
 
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 
-
 /// How often to read the state of a unit that is starting or stopping.
 pub(super) const TRANSITION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -61,7 +60,8 @@ impl Unit {
         );
 
         let dir = Path::new(UNITS_DIR).join(format!("{}.d", self.name));
-        let is_written = fs::read_to_string(dir.join(SINGLETON_DROP_IN)).is_ok_and(|found| found == text);
+        let is_written =
+            fs::read_to_string(dir.join(SINGLETON_DROP_IN)).is_ok_and(|found| found == text);
         if !is_written {
             write_drop_in(&dir, &text).map_err(|error| SingletonError::file(&dir, error))?;
         }

@@ -32,8 +32,8 @@ use clap::{Args, ValueEnum};
 
 use self::error::Retry;
 use self::state_dir::StateDir;
-pub(crate) use solder_services::{SINGLETON_DROP_IN as DROP_IN, UNITS_DIR};
 use crate::{CliError, CliResult, Status};
+pub(crate) use solder_services::{SINGLETON_DROP_IN as DROP_IN, UNITS_DIR};
 
 /// Exit status 2, which is the service's `RestartPreventExitStatus`.
 const DO_NOT_RESTART: Status = Status::BadConnection;
