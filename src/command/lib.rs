@@ -15,6 +15,7 @@ pub mod go;
 pub mod progress;
 pub mod store;
 pub mod systemd;
+pub mod turn;
 
 pub use self::error::{CliError, CliResult, Status};
 pub use self::error_code::{ErrorCode, error_codes};

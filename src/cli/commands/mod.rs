@@ -7,6 +7,5 @@ pub(crate) mod gpio;
 pub(crate) mod keys;
 pub(crate) mod server;
 pub(crate) mod service;
-#[path = "../../tools/singleton/mod.rs"]
 pub(crate) mod singleton;
 pub(crate) mod tools;

@@ -9,8 +9,6 @@ pub(crate) mod flags;
 pub(crate) mod globals;
 pub(crate) mod if_needed;
 pub(crate) mod login;
-#[path = "../../tools/problem.rs"]
-pub(crate) mod problem;
 pub(crate) mod prompt;
 pub(crate) mod saved_logins;
 pub(crate) mod secrets;

@@ -15,13 +15,13 @@
 
 use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RangeRequest};
+use solder_command::store::{self, RangeCursor};
+use solder_command::{Progress, go};
 
 use super::checkpoint::Checkpoint;
 use super::order::{LeasedKeys, TargetCopy};
 use super::writer::BatchWriter;
 use super::{MirrorResult, OnSide as _, Route, Side, is_copied};
-use crate::store::{self, RangeCursor};
-use crate::{Progress, go};
 
 /// Makes the target equal to the source as it is now. Only what differs is written.
 ///

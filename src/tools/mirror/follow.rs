@@ -19,10 +19,10 @@ use futures_lite::future::poll_once;
 use solder_base::signal;
 use solder_client::client::{ClientError, within};
 use solder_client::rpc::{EventType, KeyValue, RangeRequest, WatchResponse};
+use solder_command::store::{self, ChangeStream};
 
 use super::writer::{BatchWriter, fits_transaction};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, checkpoint, is_copied};
-use crate::store::{self, ChangeStream};
 
 /// A watch that is idle for this long has probably sent all history.
 const CATCH_UP_IDLE: Duration = Duration::from_millis(300);

@@ -18,10 +18,10 @@ use solder_client::rpc::{
     ClusterIdentityRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
     ResponseHeader,
 };
+use solder_command::store;
 
 use super::checkpoint::{Checkpoint, HistoryMark, Sample};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys};
-use crate::store;
 
 /// The TTL of the lease that `is_same_cluster` grants. The lease must outlast one request, and
 /// expires if the mirror cannot revoke it.

@@ -12,9 +12,9 @@ use solder_client::rpc::{
     self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
     StreamCall as _,
 };
+use solder_command::store;
 
 use super::{MirrorError, MirrorResult, OnSide as _, Route};
-use crate::store;
 
 /// The gRPC status code for granting a lease that already exists.
 const FAILED_PRECONDITION: u32 = 9;

@@ -35,65 +35,39 @@ mod topology;
 mod writer;
 
 use std::cell::Cell;
-use std::ffi::OsString;
 
 use async_io::Timer;
-use clap::Args;
 use futures_lite::future::or;
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::client::Options;
+use solder_client::client::{Client, Options};
 use solder_cluster::auth::MIRROR_PREFIX;
+use solder_command::backoff::{Backoff, RECONNECT};
+use solder_command::{CliError, CliResult, ErrorCode, child, go};
 use solder_programs::alert::ALERTS;
 use solder_services::TASK_ERRORS_PREFIX;
 
 use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};
-use self::preflight::{ExistingKeys, Start};
-use self::remote::Remote;
-use self::report::{MirrorEvent, MirrorReport};
+pub use self::preflight::ExistingKeys;
+use self::preflight::Start;
+pub use self::remote::Remote;
+pub use self::report::{MirrorEvent, MirrorReport};
 use self::route::{MirrorError, MirrorResult, OnSide, Route, Side};
 use self::writer::{BatchWriter, Counts};
-use crate::support::backoff::{Backoff, RECONNECT};
-use crate::support::problem::ProblemReporter;
-use crate::{CliError, CliResult, ErrorCode, Printer, Session, child, go, os_bytes};
+use crate::problem::ProblemReporter;
 
 /// The attempt limit for `--once`. The backoff delays add up to about half a minute.
 const ATTEMPTS_MAX: u32 = 15;
 
-#[derive(Args)]
-pub(crate) struct MirrorArgs {
-    #[command(flatten)]
-    remote: remote::RemoteArgs,
-    /// Copy only the keys that start with this prefix [default: all keys].
-    #[arg(long, value_name = "KEY")]
-    prefix: Option<OsString>,
-    /// Reverse the direction: copy from this cluster to the other cluster.
-    #[arg(long)]
-    to: bool,
-    /// Copy the current keys and leases, then exit. Run the command again to copy later changes.
-    /// Each run copies one consistent state, and warns if the source has changed since.
-    #[arg(long)]
-    once: bool,
-    /// Make the target match the source under the prefix, even if that deletes keys that this
-    /// mirror did not copy. Do not use this in a service, which would apply it at every start.
-    #[arg(long)]
-    overwrite: bool,
-    /// Start even if the target already has keys under the prefix. Those keys are kept, unless the
-    /// source has keys with the same names.
-    #[arg(long, conflicts_with = "overwrite")]
-    merge: bool,
-}
-
-impl MirrorArgs {
-    fn existing_keys(&self) -> ExistingKeys {
-        if self.overwrite {
-            ExistingKeys::Overwrite
-        } else if self.merge {
-            ExistingKeys::Merge
-        } else {
-            ExistingKeys::Refuse
-        }
-    }
+/// What to copy, and how.
+pub struct MirrorOptions {
+    pub remote: Remote,
+    pub prefix: Bytes,
+    /// The remote cluster is the target, and not the source.
+    pub to_remote: bool,
+    /// Copy the current keys and leases, and then return.
+    pub once: bool,
+    pub existing: ExistingKeys,
 }
 
 /// Mirror checkpoints, problem reports and alerts describe the cluster that stores them, so they
@@ -103,16 +77,15 @@ fn is_copied(key: &[u8]) -> bool {
     !local_prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }
 
-fn describe_keys(prefix: &[u8]) -> String {
+/// Names the keys under a prefix, for messages.
+pub fn describe_keys(prefix: &[u8]) -> String {
     if prefix.is_empty() { "all keys".to_owned() } else { go::quote(prefix) }
 }
 
 /// The state that lasts from one attempt to the next.
 struct Mirror<'a> {
-    args: &'a MirrorArgs,
+    options: &'a MirrorOptions,
     local: &'a Options,
-    remote: Remote,
-    prefix: Bytes,
     /// `--overwrite` and `--merge` apply only at startup, never to a source that is replaced later.
     existing: Cell<ExistingKeys>,
     backoff: Cell<Backoff>,
@@ -122,33 +95,34 @@ struct Mirror<'a> {
     has_synced: Cell<bool>,
     counts: Cell<Counts>,
     problem: ProblemReporter,
-    printer: Printer,
+    on_report: &'a dyn Fn(&MirrorReport<'_>) -> CliResult,
 }
 
-pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
-    let remote = Remote::new(&args.remote, &session.globals)?;
-    let prefix = args.prefix.as_ref().map(os_bytes).unwrap_or_default();
-    let task_name = format!("mirror {} {}", remote.name(), prefix.escape_ascii());
+/// Mirrors between the cluster of `client` and the remote cluster.
+pub async fn run(
+    options: &MirrorOptions,
+    client: &Client,
+    on_report: &dyn Fn(&MirrorReport<'_>) -> CliResult,
+) -> CliResult {
+    let task_name = format!("mirror {} {}", options.remote.name(), options.prefix.escape_ascii());
     let mirror = Mirror {
         problem: ProblemReporter::new(&task_name),
-        printer: session.printer(),
-        args: &args,
-        local: session.client.options(),
-        remote,
-        prefix,
-        existing: Cell::new(args.existing_keys()),
+        on_report,
+        options,
+        local: client.options(),
+        existing: Cell::new(options.existing),
         backoff: Cell::new(RECONNECT),
         has_started: Cell::new(false),
         has_synced: Cell::new(false),
         counts: Cell::default(),
     };
 
-    if args.once {
+    if options.once {
         return mirror.run().await;
     }
 
     let mut signals = child::stop_signals()?;
-    let work = or(mirror.problem.publish(&session.client), mirror.run());
+    let work = or(mirror.problem.publish(client), mirror.run());
     or(child::wait_for_stop(&mut signals), work).await
 }
 
@@ -173,16 +147,16 @@ impl Mirror<'_> {
     /// ends the mirror. `--once` also gives up after `ATTEMPTS_MAX` attempts, or on a transient
     /// error before the first preflight check has passed.
     fn retry_or_give_up(&self, error: MirrorError, attempts: u32) -> CliResult {
-        let is_last = self.args.once && attempts >= ATTEMPTS_MAX;
+        let is_last = self.options.once && attempts >= ATTEMPTS_MAX;
         match error {
             MirrorError::Fatal(error) => Err(error),
-            MirrorError::Retry(error) if self.args.once && !self.has_started.get() => Err(error),
+            MirrorError::Retry(error) if self.options.once && !self.has_started.get() => Err(error),
             MirrorError::Retry(error) if is_last => {
                 let advice = "The copy is incomplete. Run the command again to resume";
                 Err(error.map_message(|message| format!("{message}. {advice}")))
             }
             MirrorError::Retry(reason) => {
-                let keys = describe_keys(&self.prefix);
+                let keys = describe_keys(&self.options.prefix);
                 let message = format!("the mirror of {keys} is interrupted: {reason}. Retrying");
                 self.problem.set(message);
                 Ok(())
@@ -198,16 +172,16 @@ impl Mirror<'_> {
     async fn connect(&self) -> MirrorResult<Route> {
         let source;
         let target;
-        if self.args.to {
+        if self.options.to_remote {
             source = Side::new("source", self.local.clone());
-            target = self.remote.connect("target").await?;
+            target = self.options.remote.connect("target").await?;
         } else {
-            source = self.remote.connect("source").await?;
+            source = self.options.remote.connect("source").await?;
             target = Side::new("target", self.local.clone());
         }
 
-        let range = KeyRange::prefix(&self.prefix);
-        Ok(Route { source, target, prefix: self.prefix.clone(), range })
+        let range = KeyRange::prefix(&self.options.prefix);
+        Ok(Route { source, target, prefix: self.options.prefix.clone(), range })
     }
 
     /// Connects, runs the preflight check, and copies. Without `--once`, returns only with an
@@ -218,7 +192,7 @@ impl Mirror<'_> {
         let Start { checkpoint, is_new } =
             preflight::check(&route, self.existing.get(), should_warn).await?;
 
-        let mut writer = BatchWriter::new(&route, checkpoint, self.args.once, &self.counts);
+        let mut writer = BatchWriter::new(&route, checkpoint, self.options.once, &self.counts);
         if is_new {
             writer.save().await?;
             // Check again, because a mirror in the opposite direction may have started at the same
@@ -228,7 +202,7 @@ impl Mirror<'_> {
         self.existing.set(ExistingKeys::Refuse);
         self.has_started.set(true);
 
-        if self.args.once {
+        if self.options.once {
             self.copy_once(&route, &mut writer).await
         } else {
             self.copy_continuously(&route, &mut writer).await
@@ -242,7 +216,7 @@ impl Mirror<'_> {
         loop {
             if must_compare {
                 self.counts.set(Counts::default());
-                compare(route, writer, !self.args.merge).await?;
+                compare(route, writer, self.options.existing != ExistingKeys::Merge).await?;
 
                 let compared = MirrorEvent::Compared(self.counts.get());
                 self.report(compared, route, writer.checkpoint.revision);
@@ -268,7 +242,7 @@ impl Mirror<'_> {
     /// Compares, then follows the changes made during the comparison. Restarts after a compaction.
     async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
         loop {
-            compare(route, writer, !self.args.merge).await?;
+            compare(route, writer, self.options.existing != ExistingKeys::Merge).await?;
             let newest = route.source.header(&route.range).await?.revision;
             let outcome = follow(route, writer, Some(newest), |_| {}).await?;
             if outcome == FollowOutcome::CaughtUp {
@@ -294,7 +268,7 @@ impl Mirror<'_> {
     }
 
     fn report(&self, event: MirrorEvent, route: &Route, revision: i64) {
-        if let Err(error) = self.printer.print(&MirrorReport::new(event, route, revision)) {
+        if let Err(error) = (self.on_report)(&MirrorReport::new(event, route, revision)) {
             error.print();
         }
     }

@@ -17,10 +17,10 @@
 
 use solder_base::types::Bytes;
 use solder_client::rpc::KeyValue;
+use solder_command::{Progress, store};
 
 use super::writer::BatchWriter;
 use super::{MirrorResult, OnSide as _, Side};
-use crate::{Progress, store};
 
 /// The memory for values that wait to be written. Further values are read from the source again.
 const CACHE_BYTES_MAX: usize = 4 << 20;

@@ -12,16 +12,16 @@
 //! `.on(side)` names the cluster in a request's error.
 
 use solder_client::rpc::{KeyValue, ResponseHeader};
+use solder_command::{go, store};
 
 use super::checkpoint::Checkpoint;
 use super::identity::{cluster_id, random_identity, reject_same_cluster, source_mismatch};
 use super::topology::{source_chain, stored_checkpoint};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied};
-use crate::{go, store};
 
 /// What to do about keys of the target that did not come from this source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ExistingKeys {
+pub enum ExistingKeys {
     Refuse,
     Overwrite,
     Merge,

@@ -9,9 +9,9 @@ use std::cell::Cell;
 use solder_base::types::{AuthError, Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, ErrorKind, Options};
 use solder_client::rpc::{RangeRequest, ResponseHeader};
+use solder_command::{CliError, ErrorCode, store};
 
 use super::remote;
-use crate::{CliError, ErrorCode, store};
 
 /// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch
 /// message can have 2 MiB, and several times that as JSON.

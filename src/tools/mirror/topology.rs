@@ -14,11 +14,11 @@
 use solder_base::types::KeyRange;
 use solder_client::rpc::{KeyValue, ResponseHeader};
 use solder_cluster::auth::MIRROR_PREFIX;
+use solder_command::{go, store};
 
 use super::checkpoint::{self, Checkpoint, HistoryMark};
 use super::identity::{cluster_id, has_history, source_mismatch};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys};
-use crate::{go, store};
 
 /// Reads this mirror's checkpoint. Fails if another mirror writes an overlapping prefix.
 pub(super) async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {

@@ -17,11 +17,11 @@ use std::mem;
 use solder_base::types::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_OPS_MAX};
 use solder_base::types::{Bytes, is_private};
 use solder_client::rpc::{KeyValue, PutRequest, RangeRequest, RequestOp};
+use solder_command::{go, store};
 
 use super::checkpoint::{Checkpoint, FOREIGN_MAX};
 use super::leases::LeaseCopier;
 use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied};
-use crate::{go, store};
 
 /// One operation of each transaction is reserved for the checkpoint.
 const CHANGES_MAX: usize = TXN_OPS_MAX - 1;
@@ -39,7 +39,7 @@ pub(super) fn fits_transaction(changes: usize, bytes: usize) -> bool {
 /// How many keys the mirror has changed at the target.
 #[derive(Clone, Copy, Default, derive_more::Display, serde::Serialize)]
 #[display("{written} written, {deleted} deleted")]
-pub(super) struct Counts {
+pub struct Counts {
     written: usize,
     deleted: usize,
 }

@@ -13,10 +13,10 @@ use solder_base::types::Bytes;
 use solder_base::types::limits::KEY_BYTES_MAX;
 use solder_client::client::ClientError;
 use solder_client::rpc::{Compare, KeyValue, RequestOp};
+use solder_command::store::{self, delete, mod_revision_is, put};
 
 use super::job::Job;
 use super::keys::{ClientResult, KeyKind, Queue, UNMOVABLE};
-use crate::store::{self, delete, mod_revision_is, put};
 
 impl Queue<'_> {
     /// Moves a job to its `failed` key and records the reason. `compare` must start with the

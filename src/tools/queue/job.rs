@@ -3,16 +3,11 @@
 //! A job is *free* if it has a `jobs` key but no `taken` key (see `keys`). Each search reads all
 //! keys at one revision. If it finds no job, it watches for changes after that revision.
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use serde::Serialize;
 use solder_base::types::Bytes;
 use solder_client::rpc::{Compare, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use solder_command::store::{self, mod_revision_is};
 
 use super::keys::{Attempts, ClientResult, KeyKind, Queue};
-use crate::output::print::Style;
-use crate::store::{self, mod_revision_is};
-use crate::{Format, Output, Report};
 
 pub(super) struct Job {
     pub(super) id: Bytes,
@@ -22,38 +17,6 @@ pub(super) struct Job {
     pub(super) attempts: Attempts,
     /// The mod revision of the `tries` key, or 0 if there is none.
     pub(super) attempts_revision: i64,
-}
-
-/// A job that `queue take` prints.
-#[derive(Serialize)]
-pub(super) struct JobReport<'a> {
-    queue: &'a str,
-    id: String,
-    /// `None` unless the content is UTF-8.
-    value: Option<&'a str>,
-    /// The exact content.
-    value_base64: String,
-    #[serde(skip)]
-    line: Vec<u8>,
-}
-
-impl<'a> JobReport<'a> {
-    pub(super) fn new(queue: &'a str, job: &'a Job, style: Style) -> JobReport<'a> {
-        let content = &job.stored.value[..];
-        JobReport {
-            queue,
-            id: String::from_utf8_lossy(&job.id).into_owned(),
-            value: str::from_utf8(content).ok(),
-            value_base64: BASE64_STANDARD.encode(content),
-            line: style.line(content),
-        }
-    }
-}
-
-impl Report for JobReport<'_> {
-    fn write_text(&self, output: &mut Output, _: Format) {
-        output.bytes(&self.line);
-    }
 }
 
 impl Job {

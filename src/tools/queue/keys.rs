@@ -59,11 +59,11 @@ impl KeyKind {
 }
 
 #[derive(Clone)]
-pub(crate) struct QueueName(pub(super) String);
+pub struct QueueName(pub String);
 
 #[derive(Debug, thiserror::Error)]
 #[error("a queue name must be a word without a slash, such as photos")]
-pub(crate) struct QueueNameError;
+pub struct QueueNameError;
 
 impl FromStr for QueueName {
     type Err = QueueNameError;
@@ -79,8 +79,8 @@ impl FromStr for QueueName {
 
 /// The content of a `tries` key.
 #[derive(Default)]
-pub(super) struct Attempts {
-    pub(super) count: u32,
+pub struct Attempts {
+    pub count: u32,
     pub(super) reason: String,
 }
 
@@ -94,9 +94,9 @@ impl Attempts {
 }
 
 /// One queue. Its requests are in `job`, `transitions` and `failed`.
-pub(super) struct Queue<'a> {
-    pub(super) client: &'a Client,
-    pub(super) name: String,
+pub struct Queue<'a> {
+    pub client: &'a Client,
+    pub name: String,
 }
 
 pub(super) type ClientResult<T = ()> = Result<T, ClientError>;

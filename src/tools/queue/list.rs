@@ -1,4 +1,4 @@
-//! `queue list`: prints the jobs of one queue, or the job counts of all queues.
+//! Lists the jobs of one queue, or the job counts of all queues.
 //!
 //! Keys have the form `queues/NAME/KIND/ID`. A job keeps its `jobs` key while a worker has it, and
 //! gets a `taken` key too. Its `tries` key counts the attempts. After its last attempt has failed,
@@ -6,41 +6,30 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
+use serde::Serialize;
 use solder_base::types::{Bytes, KeyRange};
+use solder_client::client::Client;
+use solder_command::{CliResult, store};
 
 use super::keys::{Attempts, KeyKind, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
-use crate::{CliResult, Format, Output, Report, Session, store};
 
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
 const PREVIEW_CHARS: usize = 60;
 
 /// How many keys of each kind a queue has.
 #[derive(Default)]
-struct KeyCounts {
-    jobs: u64,
-    taken: u64,
-    failed: u64,
+pub struct KeyCounts {
+    pub jobs: u64,
+    pub taken: u64,
+    pub failed: u64,
     /// The workers that wait for a job.
-    workers: u64,
-}
-
-/// Prints one row for each queue.
-pub(super) async fn queues(session: &Session) -> CliResult {
-    let rows = count_keys(session).await?.into_iter().map(|(name, counts)| {
-        let KeyCounts { jobs, taken, failed, workers } = counts;
-        let waiting = jobs.saturating_sub(taken);
-        [json!(name), json!(waiting), json!(taken), json!(failed), json!(workers)]
-    });
-
-    print(["queue", "waiting", "taken", "failed", "idle_takers"], rows, session)
+    pub workers: u64,
 }
 
 /// Counts the keys of all queues, by the name of the queue.
-async fn count_keys(session: &Session) -> CliResult<BTreeMap<String, KeyCounts>> {
+pub async fn count_keys(client: &Client) -> CliResult<BTreeMap<String, KeyCounts>> {
     let request = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
-    let mut keys = store::RangeCursor::new(&session.client, request);
+    let mut keys = store::RangeCursor::new(client, request);
     let mut counts = BTreeMap::<String, KeyCounts>::new();
 
     while let Some(kv) = keys.next().await? {
@@ -60,8 +49,8 @@ async fn count_keys(session: &Session) -> CliResult<BTreeMap<String, KeyCounts>>
     Ok(counts)
 }
 
-/// Prints the jobs of a queue from oldest to newest, followed by its failed jobs.
-pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
+/// Returns the jobs of a queue from oldest to newest, followed by its failed jobs.
+pub async fn jobs(queue: &Queue<'_>) -> CliResult<Vec<ListedJob>> {
     let cursor = |kind, revision| {
         store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision))
     };
@@ -98,13 +87,12 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
     }
 
     jobs.sort_by_key(|job| (job.has_failed_key, job.create_revision));
-    let rows = jobs.into_iter().map(ListedJob::into_row);
-    print(["id", "state", "tries", "taker", "value", "error"], rows, session)
+    Ok(jobs)
 }
 
 #[derive(PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum JobState {
+pub enum JobState {
     Waiting,
     Taken,
     /// The job waits for its retry delay.
@@ -113,19 +101,19 @@ enum JobState {
 }
 
 /// What the keys of a queue say about one job.
-struct ListedJob {
-    id: Bytes,
+pub struct ListedJob {
+    pub id: Bytes,
     has_failed_key: bool,
     create_revision: i64,
-    preview: String,
+    pub preview: String,
     /// The value of the job's `taken` key: the worker's name, an empty string during a retry delay,
     /// or `UNMOVABLE` for a failed job that is too large to move.
-    worker: Option<String>,
-    attempts: Attempts,
+    pub worker: Option<String>,
+    pub attempts: Attempts,
 }
 
 impl ListedJob {
-    fn state(&self) -> JobState {
+    pub fn state(&self) -> JobState {
         if self.has_failed_key {
             return JobState::Failed;
         }
@@ -137,17 +125,13 @@ impl ListedJob {
         }
     }
 
-    fn into_row(self) -> [Value; 6] {
-        let state = self.state();
-        let Attempts { count, reason } = self.attempts;
+    /// Why the last attempt has failed. Empty if none has.
+    pub fn error(&self) -> &str {
+        let Attempts { count, reason } = &self.attempts;
 
         // An attempt has ended, but its worker did not record why.
-        let is_worker_lost = count > 0 && reason.is_empty() && state != JobState::Taken;
-        let reason = if is_worker_lost { WORKER_LOST } else { &reason };
-
-        let id = String::from_utf8_lossy(&self.id);
-        let worker = self.worker.unwrap_or_default();
-        [json!(id), json!(state), json!(count), json!(worker), json!(self.preview), json!(reason)]
+        let is_worker_lost = *count > 0 && reason.is_empty() && self.state() != JobState::Taken;
+        if is_worker_lost { WORKER_LOST } else { reason }
     }
 }
 
@@ -156,51 +140,5 @@ fn preview(value: &[u8]) -> String {
     match text.char_indices().nth(PREVIEW_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.into_owned(),
-    }
-}
-
-/// An array of objects with these fields in JSON, and a table in text.
-struct Listing<const N: usize> {
-    fields: [&'static str; N],
-    rows: Vec<[Value; N]>,
-}
-
-impl<const N: usize> Serialize for Listing<N> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let object = |row: &[Value; N]| self.fields.into_iter().zip(row.clone()).collect::<Value>();
-        serializer.collect_seq(self.rows.iter().map(object))
-    }
-}
-
-impl<const N: usize> Report for Listing<N> {
-    fn write_text(&self, output: &mut Output, format: Format) {
-        let mut table = vec![self.fields.map(column_heading)];
-        for row in &self.rows {
-            table.push(row.each_ref().map(cell_text));
-        }
-        output.list(&table, format);
-    }
-}
-
-fn print<const N: usize>(
-    fields: [&'static str; N],
-    rows: impl Iterator<Item = [Value; N]>,
-    session: &Session,
-) -> CliResult {
-    let listing = Listing { fields, rows: rows.collect() };
-    let hint = "There are no jobs. To add one, run `solder queue add QUEUE VALUE`";
-    session.hint_if(listing.rows.is_empty(), hint);
-    session.printer().print(&listing)
-}
-
-/// The JSON fields call a worker a `taker`, and scripts depend on those names.
-fn column_heading(field: &str) -> String {
-    field.to_uppercase().replace('_', " ").replace("TAKER", "WORKER")
-}
-
-fn cell_text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.replace(char::is_control, " "),
-        other => other.to_string(),
     }
 }

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use async_signal::Signals;
-use clap::Args;
 use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -24,14 +23,12 @@ use solder_base::input;
 use solder_base::signal::{Signal, returning, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
+use solder_command::backoff::RECONNECT;
+use solder_command::child::Child;
+use solder_command::{CliError, CliResult, ErrorCode, child, go, store, turn};
 
-use super::job::JobReport;
 use super::job::{Job, NextJob};
-use super::keys::{KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
-use crate::child::Child;
-use crate::commands::keys::lock;
-use crate::support::backoff::RECONNECT;
-use crate::{CliError, CliResult, ErrorCode, Session, child, go, store, values};
+use super::keys::{KeyKind, QUEUES, Queue, WORKER_LOST};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
@@ -39,47 +36,24 @@ const VARIABLE_BYTES_MAX: usize = 100_000;
 /// The longest retry delay, unless `--pause` itself is longer.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
 
-#[derive(Args)]
-pub(crate) struct TakeArgs {
-    /// The name of the queue.
-    pub(super) name: QueueName,
-    /// Keep taking jobs until stopped, even after failures and lost connections.
-    #[arg(long)]
-    forever: bool,
-    /// Maximum time to wait for a job [default: no limit].
-    #[arg(
-        long,
-        value_name = "TIME",
-        value_parser = values::nonzero_duration,
-        conflicts_with = "forever"
-    )]
-    wait: Option<Duration>,
-    /// Time until the job returns to the queue if this worker or its machine fails.
-    #[arg(
-        long,
-        value_name = "TIME",
-        default_value = "10s",
-        value_parser = values::nonzero_duration
-    )]
-    ttl: Duration,
-    /// Mark a job as failed after this many tries.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value = "5",
-        value_parser = values::integer::<u32>(1..=1_000_000)
-    )]
-    tries: u32,
-    /// Time until a job returns to the queue after its command fails. The pause doubles with each
-    /// try, up to an hour. Other jobs run during the pause.
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration)]
-    pause: Duration,
-    /// The command to run for the job. It receives the job on standard input, with
-    /// SOLDER_JOB_VALUE, SOLDER_JOB_ID and SOLDER_JOB_TRY set. The job is complete if the command
-    /// exits with status 0.
-    #[arg(last = true)]
-    command: Vec<OsString>,
+/// How a worker takes and runs jobs.
+pub struct WorkerOptions {
+    /// Keep taking jobs until a stop signal arrives.
+    pub forever: bool,
+    /// How long to wait for a job.
+    pub wait: Option<Duration>,
+    /// The TTL of the lease that holds a job.
+    pub ttl: Duration,
+    /// The number of attempts after which a job has failed.
+    pub tries: u32,
+    /// The delay after a job's first failed attempt.
+    pub pause: Duration,
+    /// The program to run for each job, and its arguments.
+    pub command: Vec<OsString>,
 }
+
+/// Receives the ID and the content of a job, if the worker has no command.
+type Deliver<'a> = &'a dyn Fn(&[u8], &[u8]) -> CliResult;
 
 /// Why the worker did not complete a job.
 enum WorkerError {
@@ -105,15 +79,15 @@ impl From<ClientError> for WorkerError {
 
 struct Worker<'a> {
     queue: &'a Queue<'a>,
-    args: &'a TakeArgs,
-    session: &'a Session,
+    options: &'a WorkerOptions,
+    deliver: Deliver<'a>,
     signals: Signals,
 }
 
 /// Processes one job, or with `--forever`, one job after another.
-pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> CliResult {
-    let worker = Worker { queue, args, session, signals: child::stop_signals()? };
-    if args.forever {
+pub async fn run(queue: &Queue<'_>, options: &WorkerOptions, deliver: Deliver<'_>) -> CliResult {
+    let worker = Worker { queue, options, deliver, signals: child::stop_signals()? };
+    if options.forever {
         return worker.process_forever().await;
     }
 
@@ -176,7 +150,7 @@ impl Worker<'_> {
     async fn stopped_or_timed_out<T>(&self, deadline: Option<Instant>) -> Result<T, WorkerError> {
         let timed_out = async {
             sleep_until(deadline).await;
-            let time = go::duration(self.args.wait.unwrap_or_default());
+            let time = go::duration(self.options.wait.unwrap_or_default());
             let message = format!("got no job from {} within {time}", self.queue.name);
             Err(WorkerError::Job(CliError::other(message).with_code(ErrorCode::Timeout)))
         };
@@ -186,7 +160,7 @@ impl Worker<'_> {
     /// Joins the line of workers, then claims and runs one job while the lease is renewed.
     async fn process_one(&self) -> Result<(), WorkerError> {
         let waiters = format!("{QUEUES}{}/{}", self.queue.name, KeyKind::Workers.segment());
-        let ttl_s = input::ceil_seconds(self.args.ttl).max(1);
+        let ttl_s = input::ceil_seconds(self.options.ttl).max(1);
         let turn = self.queue.client.turn(waiters.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
 
@@ -199,13 +173,13 @@ impl Worker<'_> {
         let result = or(lease.keep_alive(), work).await;
 
         if !lease.is_lost.get()
-            && let Err(error) = lock::release(&turn, &self.signals).await
+            && let Err(error) = turn::release(&turn, &self.signals).await
         {
             errln!(
                 "Warning: cannot revoke this worker's lease: {error}. \
                  Other workers may have to wait until it expires"
             );
-            if self.args.forever && error.code() == ErrorCode::Interrupted {
+            if self.options.forever && error.code() == ErrorCode::Interrupted {
                 return Err(WorkerError::Stopped);
             }
         }
@@ -218,7 +192,7 @@ impl Worker<'_> {
     /// A job that has used all its attempts, or whose ID is too long, is moved to the failed jobs
     /// instead.
     async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), WorkerError> {
-        let deadline = self.args.wait.and_then(|wait| Instant::now().checked_add(wait));
+        let deadline = self.options.wait.and_then(|wait| Instant::now().checked_add(wait));
 
         let first_in_line = async { Ok(turn.wait().await?) };
         let mut response = or(first_in_line, self.stopped_or_timed_out(deadline)).await?;
@@ -270,7 +244,7 @@ impl Worker<'_> {
         if !self.queue.id_fits_keys(&job.id) {
             return Some("its ID is too long");
         }
-        if job.attempts.count < self.args.tries {
+        if job.attempts.count < self.options.tries {
             return None;
         }
 
@@ -353,13 +327,13 @@ impl Worker<'_> {
 
     /// The delay until the job's next attempt, or `None` if the current attempt is the last.
     fn retry_delay(&self, job: &Job) -> Option<Duration> {
-        if job.attempts.count >= self.args.tries {
+        if job.attempts.count >= self.options.tries {
             return None;
         }
 
         let earlier_attempts = job.attempts.count.saturating_sub(1);
-        let delay = self.args.pause.saturating_mul(2u32.saturating_pow(earlier_attempts));
-        Some(delay.min(RETRY_DELAY_MAX).max(self.args.pause))
+        let delay = self.options.pause.saturating_mul(2u32.saturating_pow(earlier_attempts));
+        Some(delay.min(RETRY_DELAY_MAX).max(self.options.pause))
     }
 
     /// `pause` is the delay until the next attempt, or `None` if there is no further attempt.
@@ -376,17 +350,16 @@ impl Worker<'_> {
         format!("job {id} failed on try {} ({reason}). {next}", job.attempts.count)
     }
 
-    /// Runs the command for the job, or prints the job if there is no command.
+    /// Runs the command for the job, or delivers the job if there is no command.
     async fn execute(&self, job: &Job, lease: &LeaseState<'_>) -> Result<(), WorkerError> {
-        if self.args.command.is_empty() {
-            let report = JobReport::new(&self.queue.name, job, self.session.style);
-            return self.session.printer().print(&report).map_err(WorkerError::Fatal);
+        if self.options.command.is_empty() {
+            return (self.deliver)(&job.id, &job.stored.value).map_err(WorkerError::Fatal);
         }
 
         let cannot_run = |error: io::Error| {
             WorkerError::Fatal(CliError::other(format!("cannot run the command: {error}")))
         };
-        let mut command = job_command(&self.args.command, job).map_err(cannot_run)?;
+        let mut command = job_command(&self.options.command, job).map_err(cannot_run)?;
         let child = Child::spawn(&mut command, Some(lease.turn))
             .map_err(|error| WorkerError::Fatal(child::spawn_error(&command, &error)))?;
 

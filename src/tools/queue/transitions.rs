@@ -17,10 +17,10 @@ use std::time::Duration;
 use solder_base::{input, system};
 use solder_client::client::equal;
 use solder_client::rpc::{Compare, CompareOperand, CompareTarget, KeyValue, RequestOp, TxnRequest};
+use solder_command::store::{self, delete, mod_revision_is, put};
 
 use super::job::Job;
 use super::keys::{ClientResult, KeyKind, Queue};
-use crate::store::{self, delete, mod_revision_is, put};
 
 impl Queue<'_> {
     /// Takes a free job and leaves the queue of waiting workers. `waiter` is this worker's `takers`

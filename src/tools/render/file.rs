@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_command::{CliError, CliResult, ErrorCode, go};
 
 use super::locked_file::LockedFile;
-use super::{ReloadArgs, quote, shell};
-use crate::{CliError, CliResult, ErrorCode, go};
+use super::{quote, shell};
 
 /// How often to try again to lock a directory that another process has locked.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -22,17 +22,28 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 /// How long recovery waits for the directory lock. It is short because the boot waits for recovery.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
+/// The shell commands that run when the file changes.
+pub struct ReloadCommands {
+    /// If this contains `{}`, it gets the new file's path, and runs before the file is replaced.
+    pub check: Option<String>,
+    pub reload: Option<String>,
+    /// The shortest time between two reloads.
+    pub min_interval: Duration,
+    /// How long each command may run.
+    pub time_limit: Duration,
+}
+
 /// The output file, with its check and reload commands.
-pub(super) struct OutputFile {
+pub struct OutputFile {
     pub(super) path: PathBuf,
-    commands: ReloadArgs,
+    pub(super) commands: ReloadCommands,
     in_place: bool,
     /// The earliest time for the next change that `--min-interval` allows.
     pub(super) next_reload_at: Cell<Instant>,
 }
 
 impl OutputFile {
-    pub(super) fn new(path: PathBuf, commands: ReloadArgs, in_place: bool) -> OutputFile {
+    pub fn new(path: PathBuf, commands: ReloadCommands, in_place: bool) -> OutputFile {
         let path = std::path::absolute(&path).unwrap_or(path);
         OutputFile { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
     }

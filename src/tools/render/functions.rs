@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use minijinja::value::{Enumerator, Kwargs, Object, Serde, from_args};
 use minijinja::{Environment, Error, ErrorKind, Value};
 use serde_json::json;
+use solder_command::go;
 use solder_services::{Instance, InstanceId, SERVICES_PREFIX, parse_instance_key};
 
 use super::filters::{BYTE_ORDER_MARK, is_word, require_defined, template_error};
 use super::lines::LineTracker;
 use super::missing::MissingKeys;
 use super::reader::KeyReader;
-use crate::go;
 
 /// An instance of a service, with the names from its key.
 struct NamedInstance {

@@ -17,90 +17,41 @@ mod lines;
 mod locked_file;
 mod marks;
 mod missing;
-pub(crate) mod quote;
+pub mod quote;
 mod reader;
 mod render_loop;
 mod shell;
 mod template;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::env;
 use std::time::Duration;
-use std::{env, fs};
 
 use async_io::Timer;
-use clap::Args;
 use futures_lite::future::or;
 use sd_notify::NotifyState;
 use serde::Serialize;
+use solder_command::backoff::jitter;
+use solder_command::{CliResult, child};
 
-use self::file::OutputFile;
+pub use self::file::{OutputFile, ReloadCommands};
 use self::render_loop::RenderLoop;
-use self::template::Template;
-use crate::support::backoff::jitter;
-use crate::support::problem::ProblemReporter;
-use crate::{CliError, CliResult, Format, Output, Printer, Report, Session, child, values};
+pub use self::template::Template;
+use crate::problem::ProblemReporter;
 
 /// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the
 /// file forever.
 const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
 
-#[derive(Args)]
-pub(crate) struct RenderArgs {
-    /// The Jinja template file. It can use get("key"), keys("prefix/"), services("name") and self.
-    template: PathBuf,
-    /// The file to write. A symbolic link is followed. With '-', print the output once and exit.
-    file: PathBuf,
-    #[command(flatten)]
-    commands: ReloadArgs,
-    /// Reject line breaks in a stored value even if the value is alone on its line, unless it has a
-    /// filter such as `raw`.
-    #[arg(long)]
-    strict: bool,
-    /// Overwrite the file instead of replacing it, so that a container that mounts the file sees
-    /// changes. Readers may see a partial file. This is automatic if the file is a mount point. Its
-    /// directory must still be writable.
-    #[arg(long)]
-    in_place: bool,
-    /// Write the file once and exit. The exit status is 1 if the template, the check or the reload
-    /// fails.
-    #[arg(long)]
-    once: bool,
-    /// Wait a random time, up to TIME, after a change, so that many boards do not reload
-    /// simultaneously.
-    #[arg(long, value_name = "TIME", value_parser = values::duration)]
-    splay: Option<Duration>,
-}
-
-#[derive(Args)]
-struct ReloadArgs {
-    /// Validate the new file with this shell command. If the command contains {}, Solder replaces
-    /// {} with the new file's path, and runs the command before replacing the old file.
-    #[arg(long, value_name = "COMMAND")]
-    check: Option<String>,
-    /// Run this shell command to make the program read the new file. If the command starts a
-    /// daemon, redirect the daemon's output, because writes to that output fail once the command
-    /// has exited. The command cannot run 'solder render' for a file in the same directory.
-    #[arg(long, value_name = "COMMAND")]
-    reload: Option<String>,
-    /// Minimum time between two reloads. The default stays within systemd's limit of five starts in
-    /// ten seconds.
-    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::duration)]
-    min_interval: Duration,
-    /// Kill a check or reload that takes longer than this.
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::nonzero_duration)]
-    time_limit: Duration,
-}
-
 /// The file is up to date.
 #[derive(Serialize)]
-struct RenderReport {
+pub struct RenderReport {
     file: String,
     /// False if the file already had the text.
-    written: bool,
+    pub written: bool,
     revision: i64,
     #[serde(skip)]
-    message: String,
+    pub message: String,
 }
 
 impl RenderReport {
@@ -110,68 +61,45 @@ impl RenderReport {
     }
 }
 
-impl Report for RenderReport {
-    /// For people, this is a log message, so it goes to standard error.
-    fn write_text(&self, _: &mut Output, _: Format) {
-        errln!("{}", self.message);
-    }
+/// Renders the template without writing a file.
+pub async fn text(template: &Template<'_>) -> CliResult<Vec<u8>> {
+    let rendered = template.render().await;
+    rendered.reads.print_warnings(&BTreeSet::new());
+    rendered.into_text()
 }
 
-/// Prints the text if the file is `-`, writes the file once with `--once`, and otherwise runs
-/// `RenderLoop`.
-pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
-    let RenderArgs { template, file, commands, strict, in_place, once, splay } = args;
-    let client = &session.client;
-    let template = Template { path: template, is_strict: strict, client };
-
-    if file == Path::new("-") || file == Path::new("/dev/stdout") {
-        return print_once(&template).await;
-    }
-    if is_same_file(&file, &template.path) {
-        return Err(CliError::usage(
-            "the output file would overwrite the template. Choose another file",
-        ));
-    }
-
-    let checks_after_swap = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
-    let target = OutputFile::new(file, commands, in_place);
-    // Roll back a change that an earlier run left unfinished. Errors can be ignored here, because
-    // each `install` starts with the same recovery and reports them.
-    let _ = target.recover().await;
-    // At boot, programs that read the file wait for this notification. Without systemd, it does
-    // nothing.
-    let _ = sd_notify::notify(&[NotifyState::Ready]);
-
-    if once {
-        Timer::after(jitter(splay)).await;
-        return write_once(&template, &target, session.printer()).await;
-    }
+/// Keeps the file up to date until a stop signal arrives. `splay` is the longest random delay after
+/// a change.
+pub async fn keep_updated(
+    template: Template<'_>,
+    target: OutputFile,
+    splay: Option<Duration>,
+    on_report: &dyn Fn(&RenderReport) -> CliResult,
+) -> CliResult {
+    start(&target).await;
+    let checks_after_swap =
+        target.commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
     if checks_after_swap {
         // A program that starts while a bad file is being checked would fail and stay down.
         wait_for_boot().await;
     }
 
     // `publish` keeps the loop's current error in a key, for `solder status`. It never returns.
+    let client = template.client;
     let problem = ProblemReporter::new(&format!("render {}", target.path.display()));
-    let mut render_loop = RenderLoop::new(template, target, splay, &problem, session.printer());
+    let mut render_loop = RenderLoop::new(template, target, splay, &problem, on_report);
     or(render_loop.run(), problem.publish(client)).await
 }
 
-fn is_same_file(first: &Path, second: &Path) -> bool {
-    let Ok(first) = fs::canonicalize(first) else { return false };
-    fs::canonicalize(second).is_ok_and(|second| first == second)
-}
+/// Updates the file once, after a random delay of up to `splay`.
+pub async fn write_once(
+    template: &Template<'_>,
+    target: &OutputFile,
+    splay: Option<Duration>,
+) -> CliResult<RenderReport> {
+    start(target).await;
+    Timer::after(jitter(splay)).await;
 
-async fn print_once(template: &Template<'_>) -> CliResult {
-    let rendered = template.render().await;
-    rendered.reads.print_warnings(&BTreeSet::new());
-
-    let text = rendered.into_text()?;
-    Output::new().bytes(&text);
-    Ok(())
-}
-
-async fn write_once(template: &Template<'_>, target: &OutputFile, printer: Printer) -> CliResult {
     let rendered = template.render().await;
     rendered.reads.print_warnings(&BTreeSet::new());
 
@@ -186,7 +114,16 @@ async fn write_once(template: &Template<'_>, target: &OutputFile, printer: Print
     text?;
     let is_written = installed?;
 
-    printer.print_change(&RenderReport::new(target, is_written, revision), is_written)
+    Ok(RenderReport::new(target, is_written, revision))
+}
+
+async fn start(target: &OutputFile) {
+    // Roll back a change that an earlier run left unfinished. Errors can be ignored here, because
+    // each `install` starts with the same recovery and reports them.
+    let _ = target.recover().await;
+    // At boot, programs that read the file wait for this notification. Without systemd, it does
+    // nothing.
+    let _ = sd_notify::notify(&[NotifyState::Ready]);
 }
 
 /// Waits for the boot to finish, if systemd has started this process.

@@ -15,15 +15,15 @@ use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
 use solder_client::client::{Client, ClientError};
+use solder_command::backoff::{Backoff, RECONNECT, RERUN, jitter};
+use solder_command::store::{self, ChangeStream};
+use solder_command::{CliResult, child};
 
 use super::RenderReport;
 use super::file::OutputFile;
 use super::reader::ReadSet;
 use super::template::{Rendered, Template};
-use crate::store::{self, ChangeStream};
-use crate::support::backoff::{Backoff, RECONNECT, RERUN, jitter};
-use crate::support::problem::ProblemReporter;
-use crate::{CliResult, Printer, child};
+use crate::problem::ProblemReporter;
 
 /// Debounce time. Changes that are closer together than this are combined, for at most
 /// `DEBOUNCE_MAX`.
@@ -49,7 +49,7 @@ pub(super) struct RenderLoop<'a> {
     /// The longest random delay after a key has changed.
     splay: Option<Duration>,
     problem: &'a ProblemReporter,
-    printer: Printer,
+    on_report: &'a dyn Fn(&RenderReport) -> CliResult,
     read_backoff: Backoff,
     failed: Option<FailedInstall>,
     has_succeeded: bool,
@@ -69,14 +69,14 @@ impl<'a> RenderLoop<'a> {
         target: OutputFile,
         splay: Option<Duration>,
         problem: &'a ProblemReporter,
-        printer: Printer,
+        on_report: &'a dyn Fn(&RenderReport) -> CliResult,
     ) -> RenderLoop<'a> {
         RenderLoop {
             template,
             target,
             splay,
             problem,
-            printer,
+            on_report,
             read_backoff: RECONNECT,
             failed: None,
             has_succeeded: false,
@@ -175,7 +175,7 @@ impl<'a> RenderLoop<'a> {
         let had_problem = self.problem.clear();
         if had_problem || !self.has_succeeded || is_written {
             let report = RenderReport::new(&self.target, is_written, revision);
-            if let Err(error) = self.printer.print(&report) {
+            if let Err(error) = (self.on_report)(&report) {
                 error.print();
             }
         }

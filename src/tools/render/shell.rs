@@ -12,9 +12,8 @@ use async_io::Timer;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use solder_base::input::write_duration;
 use solder_base::signal::returning;
-
-use crate::child::Child;
-use crate::go;
+use solder_command::child::Child;
+use solder_command::go;
 
 /// How many bytes from the end of the output an error message includes.
 const REASON_BYTES_MAX: u64 = 800;

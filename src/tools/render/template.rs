@@ -10,13 +10,13 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use solder_base::input;
 use solder_client::client::Client;
+use solder_command::{CliError, CliResult, ErrorCode, go};
 
 use super::filters::{self, BYTE_ORDER_MARK, require_defined};
 use super::functions::RenderContext;
 use super::lines::Violation;
 use super::reader::{KeyReader, ReadSet};
 use super::{line_filters, missing};
-use crate::{CliError, CliResult, ErrorCode, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on
 /// the smallest board.
@@ -49,11 +49,11 @@ impl Rendered {
 }
 
 /// A template file, with the cluster whose keys it reads.
-pub(super) struct Template<'a> {
-    pub(super) path: PathBuf,
+pub struct Template<'a> {
+    pub path: PathBuf,
     /// Reject a stored value with several lines even if it stands alone on its line.
-    pub(super) is_strict: bool,
-    pub(super) client: &'a Client,
+    pub is_strict: bool,
+    pub client: &'a Client,
 }
 
 impl Template<'_> {

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use solder_base::dbus;
 use solder_client::client::ClientError;
+use solder_command::CliError;
 
 use super::settings::SettingError;
-use crate::CliError;
 
 pub(super) type Result<T = (), E = SingletonError> = std::result::Result<T, E>;
 

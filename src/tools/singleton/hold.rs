@@ -16,6 +16,7 @@ use smol::channel::{self, Sender};
 use solder_base::signal::{Signal, returning, within};
 use solder_client::client::ClientError;
 use solder_client::rpc::KeyValue;
+use solder_command::store;
 
 use super::error::{Result, SingletonError};
 use super::floating_ip::FloatingIp;
@@ -24,7 +25,6 @@ use super::report::Reporter;
 use super::run::{Singleton, set_status};
 use super::state_dir::History;
 use super::unit::TRANSITION_POLL_INTERVAL;
-use crate::store;
 
 /// These fractions of the TTL leave time for several attempts before the unit must stop.
 const RENEW_INTERVAL_PERCENT: u32 = 15;

@@ -23,48 +23,41 @@ mod own_board;
 mod release;
 mod report;
 mod run;
-pub(crate) mod settings;
+mod settings;
 mod state_dir;
 mod tool;
 mod unit;
 
-use clap::{Args, ValueEnum};
+use solder_client::client::Client;
+use solder_command::{CliError, CliResult, Status};
 
-use self::error::Retry;
+use self::error::{Retry, SingletonError};
 use self::state_dir::StateDir;
-use crate::{CliError, CliResult, Status};
-pub(crate) use solder_services::{SINGLETON_DROP_IN as DROP_IN, UNITS_DIR};
 
 /// Exit status 2, which is the service's `RestartPreventExitStatus`.
 const DO_NOT_RESTART: Status = Status::BadConnection;
 
-#[derive(Args)]
-pub(crate) struct SingletonArgs {
-    step: Step,
-    /// The systemd service to run.
-    name: String,
-}
+/// Creates a client from the flags of client commands, such as `--user=NAME`. Returns `None` if
+/// the flags are invalid.
+pub type Connect = fn(&[String]) -> CliResult<Option<Client>>;
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Step {
-    /// Wait for the lock, and run the service while this board holds it.
-    Run,
-    /// Kill the service, remove the floating IP and release the lock.
-    Release,
-}
-
-pub(crate) fn run(args: &SingletonArgs) -> CliResult {
+/// Waits for the lock, and runs the service `name` while this board holds it.
+pub fn run(name: &str, connect: Connect) -> CliResult {
     let state = StateDir::from_environment()?;
+    async_io::block_on(run::run(name, &state, connect)).map_err(with_exit_status)
+}
 
-    let result = match args.step {
-        Step::Run => async_io::block_on(run::run(&args.name, &state)),
-        Step::Release => async_io::block_on(release::release(&args.name, &state)),
-    };
+/// Kills the service `name`, removes the floating IP and releases the lock.
+pub fn release(name: &str, connect: Connect) -> CliResult {
+    let state = StateDir::from_environment()?;
+    async_io::block_on(release::release(name, &state, connect)).map_err(with_exit_status)
+}
 
-    result.map_err(|error| match error.retry() {
+fn with_exit_status(error: SingletonError) -> CliError {
+    match error.retry() {
         Retry::Never => CliError::new(DO_NOT_RESTART, error),
         Retry::Soon | Retry::WithBackoff => CliError::other(error),
-    })
+    }
 }
 
 /// A singleton can be named with or without the suffix `.service`.

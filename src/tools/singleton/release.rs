@@ -16,12 +16,12 @@ use super::report::Reporter;
 use super::settings::SettingsFile;
 use super::state_dir::StateDir;
 use super::unit::Unit;
-use super::{DO_NOT_RESTART, tool};
+use super::{Connect, DO_NOT_RESTART, tool};
 
 /// An unreachable cluster must not hold up a shutdown.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn release(name: &str, state: &StateDir) -> Result {
+pub(super) async fn release(name: &str, state: &StateDir, connect: Connect) -> Result {
     let own_unit = format!("solder-singleton@{name}.service");
 
     // The unit is killed even if these steps fail.
@@ -38,7 +38,7 @@ pub(super) async fn release(name: &str, state: &StateDir) -> Result {
     kill_leftovers(&own_unit);
     forbidden?;
 
-    let client = SettingsFile::read(name)?.client()?;
+    let client = SettingsFile::read(name)?.client(connect)?;
     if let Some(lease) = lease? {
         revoke(&client, lease).await;
     }

@@ -10,9 +10,8 @@ use solder_base::logging::hide_secrets;
 use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{DeleteRangeRequest, PutRequest};
+use solder_command::store;
 use solder_services::{Instance, SingletonHolder, SingletonKeys};
-
-use crate::store;
 
 const NO_LEASE: i64 = 0;
 

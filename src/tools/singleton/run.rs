@@ -19,8 +19,10 @@ use solder_base::input;
 use solder_base::signal::{returning, within};
 use solder_client::client::{Client, Turn};
 use solder_client::rpc::KeyValue;
+use solder_command::child;
 use solder_services::SingletonKeys;
 
+use super::Connect;
 use super::error::{Result, SingletonError};
 use super::floating_ip::FloatingIp;
 use super::hold::hold;
@@ -30,7 +32,6 @@ use super::report::Reporter;
 use super::settings::{Settings, SettingsFile};
 use super::state_dir::{History, StateDir};
 use super::unit::{TRANSITION_POLL_INTERVAL, Unit};
-use crate::child;
 
 /// The service's `RestartSec`, which counts towards a pause.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -56,8 +57,8 @@ enum TurnEnd {
 }
 
 /// Succeeds only if it was asked to stop, by a signal or by a drain.
-pub(super) async fn run(name: &str, state: &StateDir) -> Result {
-    let result = match Singleton::prepare(name, state).await {
+pub(super) async fn run(name: &str, state: &StateDir, connect: Connect) -> Result {
+    let result = match Singleton::prepare(name, state, connect).await {
         Ok(singleton) => singleton.attempt().await,
         Err(error) => Err(error),
     };
@@ -70,7 +71,7 @@ pub(super) async fn run(name: &str, state: &StateDir) -> Result {
 }
 
 impl<'a> Singleton<'a> {
-    async fn prepare(name: &str, state: &'a StateDir) -> Result<Singleton<'a>> {
+    async fn prepare(name: &str, state: &'a StateDir, connect: Connect) -> Result<Singleton<'a>> {
         let file = SettingsFile::read(name)?;
         let settings = file.settings()?;
         let unit = Unit::resolve(name).await?;
@@ -95,7 +96,7 @@ impl<'a> Singleton<'a> {
             settings,
             unit,
             floating_ip,
-            client: file.client()?,
+            client: file.client(connect)?,
             own_board: RefCell::default(),
             _claim: claim,
         })

@@ -8,7 +8,6 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Parser;
 use solder_base::input;
 use solder_base::system::if_exists;
 use solder_client::client::Client;
@@ -16,8 +15,7 @@ use solder_services::{DefinitionError, Probe};
 
 use super::error::{Result, SingletonError};
 use super::holder::{CheckLimits, Limits};
-use super::without_suffix;
-use crate::{GlobalArgs, Session};
+use super::{Connect, without_suffix};
 
 const DIRECTORY: &str = "/etc/solder/singleton";
 const DNS_PORT: u16 = 53;
@@ -79,12 +77,6 @@ pub(super) enum SettingError {
     Client,
 }
 
-#[derive(Parser)]
-struct ClientFlags {
-    #[command(flatten)]
-    globals: GlobalArgs,
-}
-
 /// The file before validation. Even an invalid file gives a client, which can report the error.
 #[derive(Default)]
 pub(super) struct SettingsFile {
@@ -121,23 +113,16 @@ impl SettingsFile {
         file
     }
 
-    pub(super) fn client(&self) -> Result<Client> {
-        // A singleton prints no result, so an invalid SOLDER_WRITE_OUT must not stop it.
-        let mut args = vec!["solder".to_owned(), "--write-out=simple".to_owned()];
+    pub(super) fn client(&self, connect: Connect) -> Result<Client> {
+        let mut flags = Vec::new();
         for (name, flag) in CLIENT_FLAGS {
             if let Some(value) = self.get(name) {
-                args.push(format!("{flag}={value}"));
+                flags.push(format!("{flag}={value}"));
             }
         }
-        let flags =
-            ClientFlags::try_parse_from(args).map_err(|_| self.invalid(SettingError::Client))?;
 
-        let needs_server = true;
-        let as_etcdctl = false;
-        match Session::new(flags.globals, needs_server, as_etcdctl) {
-            Ok(session) => Ok(session.client),
-            Err(error) => Err(SingletonError::Client(Box::new(error))),
-        }
+        let client = connect(&flags).map_err(|error| SingletonError::Client(Box::new(error)))?;
+        client.ok_or_else(|| self.invalid(SettingError::Client))
     }
 
     pub(super) fn settings(&self) -> Result<Settings> {

@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use async_signal::Signals;
 use clap::Args;
-use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use solder_base::input;
 use solder_base::signal::within;
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
+use solder_command::turn::release;
 
 use crate::child::Child;
 use crate::{
@@ -128,21 +128,6 @@ pub(crate) async fn with_lock<T>(
         );
     }
     done
-}
-
-/// How long a release ignores stop signals. They often arrive twice, and that must not leave the
-/// lock held.
-const RELEASE_GRACE: Duration = Duration::from_secs(3);
-
-/// Ends the turn. If no board responds, that takes a whole TTL, so a stop signal cuts it short.
-/// The error then has the code `Interrupted`.
-pub(crate) async fn release(turn: &Turn<'_>, mut signals: &Signals) -> CliResult {
-    let interrupted = async {
-        Timer::after(RELEASE_GRACE).await;
-        signals.next().await;
-        Err(CliError::other("the cluster has not responded").with_code(ErrorCode::Interrupted))
-    };
-    or(async { Ok(turn.end().await?) }, interrupted).await
 }
 
 /// The delay between retries while the cluster has no leader.

@@ -10,10 +10,10 @@ use std::process::{self, Command, Stdio};
 use std::{env, io};
 
 use solder_base::system::PortReservation;
+use solder_tools::render::quote;
 
 use super::house;
 use crate::commands::server::serve::PARENT_PID_VAR;
-use crate::commands::tools::render::quote;
 use crate::{CliError, CliResult, ErrorCode};
 
 /// A file in the directory with the ports, so that a later demo with the same data uses the same
