@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use solder_cli::{EtcdSnapshot, HashCheck};
+use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use solder_raft_store::snapshot;
 
 use super::disk::{options, temp_dir};

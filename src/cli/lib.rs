@@ -57,7 +57,6 @@ use self::commands::tools::demo;
 use self::output::print::{Format, Response};
 use self::output::printer::{Printer, Report, print_notice};
 use self::output::{Output, error_format, help};
-pub use self::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use self::support::globals::GlobalArgs;
 use self::support::session::{Session, os_bytes};
 use self::support::systemd::config_copy;

@@ -3,8 +3,6 @@
 pub(crate) mod argument_file;
 pub(crate) mod board_order;
 pub(crate) mod console;
-pub(crate) mod data_dir;
-pub(crate) mod etcd_snapshot;
 pub(crate) mod flags;
 pub(crate) mod globals;
 pub(crate) mod if_needed;

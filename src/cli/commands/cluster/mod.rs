@@ -4,7 +4,6 @@ pub(crate) mod access;
 mod access_ca;
 mod access_files;
 pub(crate) mod admin;
-mod board_part;
 mod card;
 pub(crate) mod check;
 mod devices;

@@ -1,29 +1,28 @@
 //! `solder join --from-backup`: gives this board the `board_part` of a full backup, and joins in
 //! the place of the backup's board, as `--replace` does. The backup's store is not restored.
 
-use std::path::Path;
+use std::path::{Path};
 
-use serde::Serialize;
-use solder_client::rpc::MemberRemoveRequest;
-use solder_cluster::board;
-use solder_cluster::join::JoinUrl;
-use solder_cluster::member::CaBackup;
-use solder_config::Settings;
+use serde::{Serialize};
+use solder_client::rpc::{MemberRemoveRequest};
+use solder_cluster::{board};
+use solder_cluster::join::{JoinUrl};
+use solder_cluster::member::{CaBackup};
+use solder_config::{Settings};
+use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport, Stage};
+use solder_backup::file::{Backup};
+use solder_backup::survey::{original_board};
+use solder_backup::service::{roll_back_board};
+use solder_backup::data_dir::{self, Replacement};
 
-use super::config_file::ConfigFiles;
+use super::config_file::{ConfigFiles};
 use super::membership::{self, Membership};
 use super::wait::{self, Joined};
 use super::{JoinArgs, JoinReport, invitation, read_url};
-use crate::commands::cluster::board_part::{
-    BoardPart, Installation, LocalBoard, PartPlan, PartReport, Stage,
-};
-use crate::commands::cluster::restore::backup::Backup;
-use crate::commands::cluster::restore::original_board;
-use crate::commands::cluster::restore::service::roll_back_board;
-use crate::commands::cluster::snapshot::reject_stdin;
-use crate::support::data_dir::{self, Replacement};
+use crate::commands::cluster::snapshot::{reject_stdin};
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
+use crate::commands::cluster::restore::{board_report};
 
 /// What is left to do.
 #[derive(Clone, Copy, PartialEq, Serialize)]
@@ -49,7 +48,7 @@ impl Report for BackupJoinReport {
     fn write_text(&self, output: &mut Output, format: Format) {
         self.join.write_text(output, format);
         if let Some(board) = &self.board {
-            board.write_text(output);
+            board_report::write(board, output);
         }
         if self.dry_run {
             output.line("Nothing was changed, because this is a dry run");

@@ -21,21 +21,21 @@ mod membership;
 mod url_cluster;
 mod wait;
 
-use std::path::PathBuf;
+use std::path::{PathBuf};
 
-use clap::Args;
-use serde::Serialize;
-use solder_cluster::board;
+use clap::{Args};
+use serde::{Serialize};
+use solder_cluster::{board};
 use solder_cluster::join::{Discovery, JoinUrl};
-use solder_config::Settings;
-use solder_services::RestoredDrains;
+use solder_config::{Settings};
+use solder_services::{RestoredDrains};
+use solder_backup::data_dir::{self, Replacement};
 
-use self::config_file::ConfigFiles;
-use self::error::JoinError;
-use self::membership::Membership;
-use self::wait::Joined;
-use crate::support::data_dir::{self, Replacement};
-use crate::support::prompt;
+use self::config_file::{ConfigFiles};
+use self::error::{JoinError};
+use self::membership::{Membership};
+use self::wait::{Joined};
+use crate::support::{prompt};
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
 

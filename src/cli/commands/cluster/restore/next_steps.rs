@@ -6,39 +6,23 @@
 //! cluster. It is *newer* if it also has all of the backup's changes to credentials, so that it
 //! knows what was revoked later. Its `inherited` field holds its access tokens and invitations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet};
 
-use solder_base::types::AuthState;
-use solder_cluster::startup::{ClusterSummary, InheritedTokens};
-use solder_config::Settings;
+use solder_base::types::{AuthState};
+use solder_cluster::startup::{ClusterSummary};
 use solder_services::{Instance, InstanceId, parse_instance_key};
+use solder_backup::file::{BackupFile};
+use solder_backup::restore::{RestoreOutcome};
 
-use super::access::CurrentData;
-use super::backup::{Backup, BackupFile};
-
-/// What a restore started from, and what it created.
-pub(crate) struct RestoreOutcome<'a> {
-    pub(crate) backup: &'a Backup,
-    pub(crate) settings: Settings,
-    /// `None` if the board had no readable data.
-    pub(crate) replaced: Option<CurrentData>,
-    /// The name of the restored board.
-    pub(crate) name: String,
-    pub(crate) auth: AuthState,
-    pub(crate) tokens: InheritedTokens,
-    pub(crate) kept_ca: bool,
-    /// The IDs of the service instances that the new data directory defines.
-    pub(crate) services: Vec<String>,
+pub(crate) fn print(outcome: &RestoreOutcome<'_>) {
+let steps = NextSteps(outcome);
+steps.print_users(); steps.print_revived_credentials(); steps.print_tokens(); steps.print_boards(); steps.print_services();
 }
 
-impl RestoreOutcome<'_> {
-    pub(crate) fn print_next_steps(&self) {
-        self.print_users();
-        self.print_revived_credentials();
-        self.print_tokens();
-        self.print_boards();
-        self.print_services();
-    }
+#[derive(derive_more::Deref)]
+struct NextSteps<'a>(&'a RestoreOutcome<'a>);
+
+impl NextSteps<'_> {
 
     fn print_users(&self) {
         let Some(replaced) = &self.replaced else { return };

@@ -1,18 +1,19 @@
 //! `solder restore --dry-run`: describes a restore while the service keeps running.
 
-use std::path::Path;
+use std::path::{Path};
 
-use serde::Serialize;
-use solder_cluster::board::{self, record::BoardName};
-use solder_cluster::member::CaBackup;
-use solder_config::Settings;
+use serde::{Serialize};
+use solder_cluster::{board};
+use solder_cluster::board::record::{BoardName};
+use solder_cluster::member::{CaBackup};
+use solder_config::{Settings};
+use solder_backup::restore::access::{choose_auth, choose_tokens};
+use solder_backup::file::{Backup};
+use solder_backup::survey::{Survey, SurveyReport};
+use solder_backup::{revision, data_dir};
+use solder_backup::board_part::{PartPlan, PartReport};
 
-use super::access::{choose_auth, choose_tokens};
-use super::backup::Backup;
-use super::survey::{Survey, SurveyReport};
-use super::{RestoreArgs, revision};
-use crate::commands::cluster::board_part::{PartPlan, PartReport};
-use crate::support::data_dir;
+use super::{RestoreArgs, board_report};
 use crate::{CliResult, Format, Output, Printer, Report};
 
 #[derive(Serialize)]
@@ -56,7 +57,7 @@ pub(super) fn print(
 
     let choice = args.accesses.clone().unwrap_or_else(|| "all".to_owned());
     let keeps_certificate = keeps_ca || settings.clients.client_tls.is_some();
-    let tokens = choose_tokens(backup, newest, Some(choice), keeps_certificate)?;
+    let tokens = choose_tokens(backup, newest, Some(choice), keeps_certificate, |_| None)?;
     let auth = choose_auth(&backup.cluster.auth, newest.filter(|_| !args.auth_from_backup));
 
     let boards = &backup.cluster.boards;
@@ -109,7 +110,7 @@ impl Report for Preview {
             }
         }
         if let Some(board) = &self.board {
-            board.write_text(output);
+            board_report::write(board, output);
         }
         output.line("Nothing was changed, because this is a dry run");
     }

@@ -3,31 +3,27 @@
 //! The store comes from this board. A running server sends it in exchange for a proof of access to
 //! its data directory, so the command needs no login, no quorum and no CA key.
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::num::NonZeroUsize;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::fs::{self, File};
+use std::num::{NonZeroUsize};
 use std::path::{Path, PathBuf};
+use std::ffi::{OsString};
 
-use clap::Args;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
-use serde::Serialize;
-use solder_base::system::{if_exists, rename_durably, with_suffix};
+use clap::{Args, CommandFactory as _};
+use serde::{Serialize};
 use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
-use solder_cluster::board;
-use solder_config::Settings;
+use solder_cluster::{board};
+use solder_config::{Settings};
 use solder_raft_store::snapshot::{self, SnapshotScope};
+use solder_backup::rotation::{Rotation};
+use solder_backup::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
+use solder_backup::save::{write_full_backup};
 
-use super::SnapshotCommand;
-use super::rotation::Rotation;
-use super::save::{self, SnapshotSaveArgs, write_error};
+use super::{SnapshotCommand};
+use super::save::{self, SnapshotSaveArgs};
 use crate::commands::client::{self, ClientCommand};
-use crate::commands::cluster::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
-use crate::commands::cluster::restore::backup::Backup;
-use crate::support::systemd::config_copy::ConfigCopy;
+use crate::support::systemd::config_copy::{ConfigCopy};
 use crate::support::systemd::{Unit, poll};
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report, Session, Cli, argument_file};
 
 #[derive(Args)]
 pub(crate) struct BackupArgs {
@@ -91,11 +87,11 @@ fn back_up(
 ) -> CliResult {
     let board = find_board(path)?;
     let record = board.owner.run(|| SavedRecord::read(&board.settings.data_dir))??;
-    let part = BoardPart::collect(&board, record)?;
+    let part = BoardPart::collect(&board, record, parse_job)?;
 
     let rotation = keep.map(|keep| Rotation::begin(path, &part.record.name, keep)).transpose()?;
     let file = rotation.as_ref().map_or(path, Rotation::file).to_owned();
-    let backup = write_file(&file, &part, &board, globals)?;
+    let backup = write_full_backup(&file, &part, |output| write_store(output, &file, &board, globals))?;
     let deleted = rotation.map(Rotation::finish).transpose()?.unwrap_or_default();
 
     printer.print(&FullBackupReport {
@@ -150,61 +146,8 @@ fn find_board(path: &Path) -> CliResult<LocalBoard> {
     Ok(board)
 }
 
-/// The file gets its name only when it is complete, synced and verified.
-fn write_file(
-    file: &Path,
-    part: &BoardPart,
-    board: &LocalBoard,
-    globals: GlobalArgs,
-) -> CliResult<Backup> {
-    save::check_replaceable(file)?;
-    let unwritable = |error| write_error(file, &error);
-    let partial = with_suffix(file, ".part");
-    let output = create_partial(&partial).map_err(unwritable)?;
 
-    let write = || -> CliResult<Backup> {
-        check_private(&output).map_err(unwritable)?;
-        part.write(&mut &output).map_err(unwritable)?;
-        write_store(&output, file, board, globals)?;
-        output.sync_all().map_err(unwritable)?;
 
-        let skip_hash_check = false;
-        let backup = Backup::read(&partial, skip_hash_check)?;
-        rename_durably(&partial, file).map_err(unwritable)?;
-        Ok(backup)
-    };
-    write().inspect_err(|_| drop(fs::remove_file(&partial)))
-}
-
-/// Always creates a new file, because an existing file may be a link or belong to another user.
-fn create_partial(path: &Path) -> io::Result<File> {
-    let lock = |file: &File| match flock(file, FlockOperation::NonBlockingLockExclusive) {
-        Err(Errno::WOULDBLOCK) => Err(io::Error::other("another backup is writing this file")),
-        // Some network file systems have no locks.
-        _ => Ok(()),
-    };
-
-    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-    if let Ok(existing) = OpenOptions::new().read(true).custom_flags(flags).open(path) {
-        lock(&existing)?;
-    }
-    if_exists(fs::remove_file(path))?;
-
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    lock(&file)?;
-    Ok(file)
-}
-
-/// FAT and SMB ignore the mode of a new file.
-fn check_private(file: &File) -> io::Result<()> {
-    if file.metadata()?.mode() & 0o077 == 0 {
-        return Ok(());
-    }
-    Err(io::Error::other(
-        "other users could read the backup on this disk. Mount it with umask=077, or with \
-         file_mode=0600 for SMB",
-    ))
-}
 
 fn write_store(
     mut output: &File,
@@ -251,4 +194,17 @@ fn local_session(settings: &Settings, globals: GlobalArgs) -> CliResult<Session>
         session.client = poll::client(settings)?;
     }
     Ok(session)
+}
+
+fn parse_job(command: &str, file: &Path) -> Option<Vec<(String, OsString)>> {
+let args = vec!["solder".into(), command.into(), format!("@{}", file.display()).into()];
+let matches = Cli::command().try_get_matches_from(argument_file::expand(args).ok()?).ok()?;
+let (_, matches) = matches.subcommand()?;
+
+let mut arguments = Vec::new();
+for id in matches.ids().map(clap::Id::as_str) {
+let values = matches.try_get_raw(id).into_iter().flatten().flatten();
+arguments.extend(values.map(|value| (id.to_owned(), value.to_owned())));
+}
+Some(arguments)
 }

@@ -5,31 +5,28 @@
 //! With `--with-authority`, the cluster's CA and its key are saved in, or restored from,
 //! `FILE.authority` (`ca_copy`).
 
-pub(crate) mod ca_copy;
 pub(crate) mod full;
-mod rotation;
 mod salvage;
 mod save;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
-use solder_base::types::ClusterId;
-use solder_cluster::startup;
-use solder_cluster::startup::InheritedTokens;
-use solder_config::{ConfigError, ConflictError, Settings};
-use solder_daemon::member_options;
+use serde::{Serialize};
+use solder_base::types::{ClusterId, hex};
+use solder_cluster::{startup};
+use solder_config::{ConfigError, ConflictError, Settings, member_options};
 use solder_raft_store::snapshot::{self, SnapshotError};
+use solder_backup::board_part::{BoardPart};
+use solder_backup::file::{Backup, reject_directory};
+use solder_backup::restore::{RestoreOutcome, offline};
+use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
+use solder_backup::{ca_copy};
 
-use self::salvage::SnapshotSalvageArgs;
-use self::save::SnapshotSaveArgs;
-use super::board_part::BoardPart;
-use super::restore::backup::Backup;
-use super::restore::next_steps::RestoreOutcome;
-use crate::support::data_dir;
-use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, progress};
+use self::salvage::{SnapshotSalvageArgs};
+use self::save::{SnapshotSaveArgs};
+use crate::{CliError, CliResult, Format, Output, Report, Response, Session};
+use super::restore::{next_steps};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -138,22 +135,6 @@ pub(crate) fn reject_stdin(file: &Path) -> CliResult {
     Ok(())
 }
 
-/// Rejects a directory as the backup to read, and suggests files in it.
-pub(crate) fn reject_directory(path: &Path) -> CliResult {
-    if !path.is_dir() {
-        return Ok(());
-    }
-
-    let mut message = format!("{} is a directory. Pass a backup file", path.display());
-    let newest = rotation::newest_backups(path);
-    if !newest.is_empty() {
-        message += ". The newest backup of each board is:";
-    }
-    for file in newest {
-        message += &format!("\n  {}", file.display());
-    }
-    Err(CliError::other(message).with_code(ErrorCode::InvalidInput))
-}
 
 pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
     match command {
@@ -177,7 +158,7 @@ fn status(file: &Path, session: &Session) -> CliResult {
                     let with = if record.has_ca() { "with" } else { "without" };
                     errln!("This is a full backup of {}, {with} the CA key", record.name);
                 }
-                None => ca_copy::print_status(file, summary.cluster),
+                None => print_ca_status(file, summary.cluster),
             }
             Ok(())
         }
@@ -228,35 +209,8 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     let backup = Backup::read(&args.file, args.skip_hash_check)?;
     let ca = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
 
-    // Each access token names the cluster that issued it. It is valid there, and in a cluster that
-    // was restored directly from that cluster with its CA. Rewriting the tokens adds a revision, so
-    // it is done only when needed:
-    //
-    // - Without the CA, to delete them. The new cluster could otherwise get their issuer's ID.
-    // - If the snapshot's cluster was itself restored, to reassign them. Their issuer may now be
-    //   two restores away.
-    let tokens = if ca.is_some() { backup.tokens.clone() } else { InheritedTokens::default() };
-    let was_restored_before = backup.cluster.restored_from != ClusterId(0);
-    let rewrites_tokens = ca.is_none() || was_restored_before;
-
-    // Record that nobody revoked the dropped tokens, so that another restore may bring them back.
-    let undecided_tokens =
-        if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
-    let mut lost_tokens = backup.unrevoked_tokens();
-    lost_tokens.remove(&tokens.token_names());
-
-    let restore_config = startup::RestoreConfig {
-        ca: ca.as_ref(),
-        inherited: rewrites_tokens.then_some(&tokens),
-        undecided_tokens: &undecided_tokens,
-        lost_tokens: Some(&lost_tokens),
-        bump_revision: args.bump_revision,
-        mark_compacted: args.mark_compacted,
-        ..startup::RestoreConfig::default()
-    };
-    let restored = data_dir::create(&options.data_dir, || {
-        Ok(progress::during("restoring", || backup.restore(&options, restore_config))?)
-    })?;
+let config = startup::RestoreConfig { ca: ca.as_ref(), bump_revision: args.bump_revision, mark_compacted: args.mark_compacted, ..startup::RestoreConfig::default() };
+let (restored, tokens) = offline::create_data_dir(&backup, &options, config)?;
     let data_dir = options.data_dir.display().to_string();
     session.etcdctl_text_printer().print(&Restored { data_dir, revision: restored.revision.0 })?;
 
@@ -270,7 +224,7 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
         kept_ca: ca.is_some(),
         services: Vec::new(),
     };
-    outcome.print_next_steps();
+    next_steps::print(&outcome);
     if let Some(part) = BoardPart::read(&args.file)? {
         errln!("The board's files were not restored. `sudo solder restore` restores them too");
         if ca.is_none() && part.record.has_ca() {
@@ -284,3 +238,22 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     }
     Ok(())
 }
+
+/// Prints the CA as part of a snapshot's status.
+fn print_ca_status(snapshot: &Path, cluster: ClusterId) {
+    let path = ca_copy::path(snapshot);
+    if !path.exists() {
+        return;
+    }
+
+    match ca_copy::read_cluster(snapshot, cluster).and_then(|cluster| ca_copy::load(snapshot, &cluster)) {
+        Ok(copy) => errln!(
+            "{} contains the CA of the snapshot's cluster: SHA-256 {}",
+            path.display(),
+            hex(copy.ca_fingerprint())
+        ),
+        Err(error) => errln!("{error}"),
+    }
+}
+
+

@@ -1,32 +1,21 @@
 //! `backup` and `snapshot save`: write a snapshot to a file or to standard output.
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, IsTerminal as _, Write};
-use std::os::fd::AsFd as _;
+use std::io::{self, IsTerminal as _};
+use std::os::fd::{AsFd as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration};
 
-use clap::Args;
-use ring::digest::{Context, SHA256};
-use serde::Serialize;
-use solder_base::input::{SizeStyle, format_size};
-use solder_base::signal::within;
+use clap::{Args};
+use serde::{Serialize};
+use solder_base::signal::{within};
 use solder_base::system::{create_temporary, rename_durably, with_suffix};
-use solder_base::types::Bytes;
-use solder_client::rpc::SnapshotResponse;
-use solder_raft_store::snapshot::{self, SnapshotScope, envelope};
+use solder_base::types::{Bytes};
+use solder_raft_store::snapshot::{self, SnapshotScope};
+use solder_backup::{ca_copy};
+use solder_backup::save::{write_error, check_replaceable};
 
-use super::ca_copy;
-use crate::{
-    CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Session, Status, go,
-};
-
-/// A snapshot ends with the SHA-256 of all preceding bytes.
-const HASH_BYTES: usize = 32;
-
-/// A download is synced in pieces of this size. If the file shares an SD card with a running server,
-/// a single sync at the end would block the server's writes until the whole file is written.
-const SYNC_BYTES: u64 = 1 << 20;
+use crate::{CliError, CliResult, Format, Output, Progress, Report, Session, Status, go};
 
 #[derive(Args)]
 pub(crate) struct SnapshotSaveArgs {
@@ -121,20 +110,6 @@ async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -
     ca_path.map(drop)
 }
 
-/// A snapshot gets its name by a rename, which must not replace a directory, a device or a pipe.
-pub(super) fn check_replaceable(file: &Path) -> CliResult {
-    let path = file.display();
-    match fs::metadata(file) {
-        Ok(metadata) if metadata.is_dir() => Err(CliError::usage(format!(
-            "{path} is a directory. Pass a file name, such as {}",
-            file.join("solder.snapshot").display()
-        ))),
-        Ok(metadata) if !metadata.is_file() => Err(CliError::usage(format!(
-            "{path} is not a regular file. Pass - instead, and redirect the output"
-        ))),
-        Ok(_) | Err(_) => Ok(()),
-    }
-}
 
 /// Writes the snapshot to standard output, and nothing else. A reader cannot mistake a part for the
 /// whole, because a snapshot ends with its checksum.
@@ -183,10 +158,6 @@ fn check_single_endpoint(is_backup: bool, session: &Session) -> CliResult {
     Ok(())
 }
 
-pub(super) fn write_error(path: &Path, error: &io::Error) -> CliError {
-    CliError::other(format!("cannot write {}: {}", path.display(), go::reason(error)))
-        .with_code(ErrorCode::of_io(error))
-}
 
 /// Downloads a snapshot. If `ca_proof` shows that the caller has the CA key, the snapshot also
 /// includes the invitations and access tokens.
@@ -222,92 +193,16 @@ async fn download(
     saved
 }
 
-/// Writes the server's snapshot to `output`, and verifies its checksum. `name` describes `output`
-/// in errors.
-pub(super) async fn receive(
-    output: &File,
-    name: &Path,
-    ca_proof: Option<Bytes>,
-    session: &Session,
-) -> CliResult {
-    let unwritable = |error| write_error(name, &error);
-    let mut output = BufWriter::new(SyncingWriter::new(output).map_err(unwritable)?);
+/// Writes the server's snapshot to `output`. `name` describes `output` in errors.
+pub(super) async fn receive(output: &File, name: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliResult {
+solder_backup::download::receive(output, name, ca_proof, &session.client).await?;
 
-    let progress = Progress::start("snapshot");
-    let mut stream = match ca_proof {
-        Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
-        None => session.client.snapshot().await?,
-    };
-
-    let is_local_copy = !session.as_etcdctl && lacks_leader(session).await;
-
-    // `tail` holds back the last bytes, which are the checksum if no more follow.
-    let mut tail = Vec::new();
-    let mut hash = Context::new(&SHA256);
-    let mut bytes = 0_u64;
-    while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
-        // A restore would take the files of a full backup for root's own.
-        if bytes == 0 && !envelope::starts_plain_snapshot(&chunk.blob) {
-            return Err(CliError::other("the server did not send a snapshot. Check the endpoint"));
-        }
-
-        tail.extend_from_slice(&chunk.blob);
-        let content_bytes = tail.len().saturating_sub(HASH_BYTES);
-        hash.update(tail.drain(..content_bytes).as_slice());
-        output.write_all(&chunk.blob).map_err(unwritable)?;
-
-        bytes += chunk.blob.len() as u64;
-        progress.set_amount(
-            format_size(bytes, SizeStyle::Etcdctl),
-            format_size(bytes.saturating_add(chunk.remaining_bytes), SizeStyle::Etcdctl),
-        );
-    }
-
-    if hash.finish().as_ref() != tail {
-        return Err(CliError::other(
-            "the snapshot is corrupt or incomplete (checksum mismatch). Try again",
-        ));
-    }
-    output.flush().map_err(unwritable)?;
-
-    drop(progress);
-    if is_local_copy {
-        errln!(
+if !session.as_etcdctl && lacks_leader(session).await {
+errln!(
             "Warning: the board has no leader, so the snapshot is this board's local copy and may \
              lack recent writes"
-        );
-    }
-    Ok(())
-}
-
-/// Syncs a regular file after every `SYNC_BYTES`.
-struct SyncingWriter<'a> {
-    file: &'a File,
-    is_regular: bool,
-    unsynced_bytes: u64,
-}
-
-impl<'a> SyncingWriter<'a> {
-    fn new(file: &'a File) -> io::Result<Self> {
-        Ok(SyncingWriter { file, is_regular: file.metadata()?.is_file(), unsynced_bytes: 0 })
-    }
-}
-
-impl Write for SyncingWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.is_regular && self.unsynced_bytes >= SYNC_BYTES {
-            self.file.sync_data()?;
-            self.unsynced_bytes = 0;
-        }
-
-        let written = self.file.write(bytes)?;
-        self.unsynced_bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
+        );}
+Ok(())
 }
 
 /// Whether the connected board reports that it has no leader. The board responds from its own state

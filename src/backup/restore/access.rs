@@ -17,39 +17,39 @@
 //! example because a script could not prompt. The restored cluster records those tokens. Otherwise
 //! the next restore would find newer data without these tokens, and take them for revoked.
 
-use solder_base::input;
+use solder_base::{input};
 use solder_base::types::{AuthState, ROOT};
 use solder_cluster::startup::{BackupRelation, InheritedTokens, LostTokens, Predecessor};
+use solder_command::{CliError, CliResult, ErrorCode};
 
-use super::backup::Backup;
-use super::tokens;
-use crate::{CliError, CliResult, ErrorCode};
+use crate::file::{Backup};
+use crate::tokens::{self, TokenPrompt};
 
 /// The data that a restore replaces.
 #[derive(Clone)]
-pub(crate) struct CurrentData {
+pub struct CurrentData {
     /// The data's users (`cluster.auth`), and its tokens and invitations (`inherited`).
-    pub(super) store: Predecessor,
-    pub(super) relation: BackupRelation,
+    pub store: Predecessor,
+    pub relation: BackupRelation,
 }
 
 impl CurrentData {
-    pub(super) fn is_newer(&self) -> bool {
+    pub fn is_newer(&self) -> bool {
         self.relation == BackupRelation::Newer
     }
 
-    pub(super) fn is_related(&self) -> bool {
+    pub fn is_related(&self) -> bool {
         self.relation != BackupRelation::Unrelated
     }
 
     /// Whether the data has every revocation that has reached its board since the backup.
-    pub(super) fn knows_all_revocations(&self) -> bool {
+    pub fn knows_all_revocations(&self) -> bool {
         self.is_newer() && !self.store.is_damaged
     }
 }
 
 /// Returns the users and roles of the restored cluster, and whether authentication is on.
-pub(super) fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> AuthState {
+pub fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> AuthState {
     let Some(current) = current else { return saved.clone() };
     let mut auth = current.store.cluster.auth.clone();
 
@@ -74,22 +74,23 @@ pub(super) fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> A
 }
 
 /// The access tokens and invitations of the restored cluster.
-pub(super) struct ChosenTokens {
-    pub(super) kept: InheritedTokens,
+pub struct ChosenTokens {
+    pub kept: InheritedTokens,
     /// The backup's tokens that are left out, although they were not revoked or rejected.
-    pub(super) undecided: Vec<String>,
+    pub undecided: Vec<String>,
     /// All such tokens, including those that this backup lacks.
-    pub(super) lost: LostTokens,
+    pub lost: LostTokens,
 }
 
 /// Chooses the tokens and invitations. `choice` is the operator's selection of tokens (`all`,
 /// `none` or names), and this prompts if there is none yet. `keeps_certificate` means that clients
 /// will still trust the board's certificate, without which no token is of any use.
-pub(super) fn choose_tokens(
+pub fn choose_tokens(
     backup: &Backup,
     current: Option<&CurrentData>,
     choice: Option<String>,
     keeps_certificate: bool,
+prompt: TokenPrompt,
 ) -> CliResult<ChosenTokens> {
     let newer = current.filter(|current| current.is_newer() && current.store.knows_tokens);
 
@@ -117,7 +118,7 @@ pub(super) fn choose_tokens(
     // Keep the candidates that the operator selects. Without a selection, keep only tokens that are
     // known to be unrevoked. A full backup must not lock clients out, so the survey only warns.
     let offered = kept.token_names();
-    let choice = choice.or_else(|| tokens::prompt_for_tokens(&offered));
+    let choice = choice.or_else(|| prompt(&offered));
     let names = match (&choice, newer) {
         (Some(choice), _) => tokens::parse_choice(choice, &offered)?,
         (None, _) if backup.is_full() => offered.clone(),

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::input;
-use solder_base::system::host_name;
+use solder_base::{input};
+use solder_base::system::{host_name};
+use solder_command::systemd::settings::{ENVIRONMENT_FILE};
+use solder_command::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind, is_writable_by};
-use super::install::REPLACED_DIR;
+use super::install::{REPLACED_DIR};
 use super::units::{self, list, name};
-use super::{BoardPart, LocalBoard, NotSaved, SavedRecord, join_settings, references};
-use crate::support::systemd::settings::ENVIRONMENT_FILE;
-use crate::{CliError, CliResult};
+use super::{BoardPart, LocalBoard, NotSaved, SavedRecord, join_settings, references, JobParser};
 
 /// The limits keep a board part within the memory of a small board.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
@@ -49,7 +49,7 @@ enum Omission {
 }
 
 impl BoardPart {
-    pub(crate) fn collect(board: &LocalBoard, record: SavedRecord) -> CliResult<BoardPart> {
+    pub fn collect(board: &LocalBoard, record: SavedRecord, parse_job: JobParser) -> CliResult<BoardPart> {
         let mut collector = Collector {
             board,
             entries: BTreeMap::new(),
@@ -61,7 +61,7 @@ impl BoardPart {
         };
 
         // The most important files come first, in case a limit is reached.
-        collector.read_jobs()?;
+        collector.read_jobs(parse_job)?;
         collector.add_config_files()?;
         let units = if board.is_system_service() { collector.add_units()? } else { Vec::new() };
         collector.add_config_dir()?;
@@ -95,11 +95,11 @@ struct Collector<'a> {
 }
 
 impl Collector<'_> {
-    fn read_jobs(&mut self) -> io::Result<()> {
+    fn read_jobs(&mut self, parse: JobParser) -> io::Result<()> {
         for command in JOB_DIRS {
             for file in list(&self.board.config_dir.join(command))? {
                 if self.is_trusted(&file)
-                    && let Some(job) = references::of_job(command, &file)
+                    && let Some(job) = references::of_job(command, &file, parse)
                 {
                     self.referenced.extend(job.inputs);
                     self.rendered.extend(job.output);

@@ -4,28 +4,27 @@
 //! is later than that of every existing backup, even if the clock has gone back. The order of the
 //! names is therefore the order in which the backups were made.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet};
 use std::fs::{self, File};
-use std::io;
-use std::num::NonZeroUsize;
+use std::{io};
+use std::num::{NonZeroUsize};
 use std::path::{Path, PathBuf};
 
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
+use jiff::civil::{DateTime};
+use jiff::tz::{Offset};
 use jiff::{SignedDuration, Timestamp};
 use rustix::fs::{FlockOperation, flock};
-use rustix::io::retry_on_intr;
-use solder_base::input::percent_encode;
-use solder_base::system::if_exists;
-
-use crate::{CliError, CliResult, ErrorCode};
+use rustix::io::{retry_on_intr};
+use solder_base::input::{percent_encode};
+use solder_base::system::{if_exists};
+use solder_command::{CliError, CliResult, ErrorCode};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const COMPLETE_SUFFIX: &str = ".backup";
 const PARTIAL_SUFFIX: &str = ".backup.part";
 
 /// One new backup in a directory. No backup is deleted before [`Rotation::finish`].
-pub(super) struct Rotation {
+pub struct Rotation {
     file: PathBuf,
     /// The backups that the new backup replaces.
     surplus: Vec<PathBuf>,
@@ -34,7 +33,7 @@ pub(super) struct Rotation {
 }
 
 impl Rotation {
-    pub(super) fn begin(dir: &Path, board: &str, keep: NonZeroUsize) -> CliResult<Rotation> {
+    pub fn begin(dir: &Path, board: &str, keep: NonZeroUsize) -> CliResult<Rotation> {
         Rotation::begin_at(dir, board, keep, Offset::UTC.to_datetime(Timestamp::now()))
     }
 
@@ -63,12 +62,12 @@ impl Rotation {
     }
 
     /// Where to write the new backup.
-    pub(super) fn file(&self) -> &Path {
+    pub fn file(&self) -> &Path {
         &self.file
     }
 
     /// Deletes the oldest backups, and returns their paths. The new backup must be durable.
-    pub(super) fn finish(self) -> CliResult<Vec<PathBuf>> {
+    pub fn finish(self) -> CliResult<Vec<PathBuf>> {
         for path in &self.surplus {
             delete(path).map_err(|error| {
                 error.map_message(|reason| format!("saved {}, but {reason}", self.file.display()))
@@ -117,7 +116,7 @@ impl Series<'_> {
 }
 
 /// The newest backup of each board in `dir`. Empty if the directory is unreadable.
-pub(super) fn newest_backups(dir: &Path) -> Vec<PathBuf> {
+pub fn newest_backups(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut prefixes = BTreeSet::new();
     for entry in entries.flatten() {

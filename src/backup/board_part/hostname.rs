@@ -3,19 +3,20 @@
 //! The hostname determines the board's `.local` name. Other programs depend on it too, so Solder
 //! leaves the change to the operator. The HTTPS certificate follows without a restart.
 
-use serde::Serialize;
-
-use crate::Output;
+use serde::{Serialize};
 
 #[derive(Serialize)]
-pub(super) struct HostnameMismatch {
-    current: String,
-    saved: String,
+pub struct HostnameMismatch {
+    pub current: String,
+    pub saved: String,
     /// The shell command that restores the saved hostname.
-    fix: String,
+    pub fix: String,
 }
 
+
 impl HostnameMismatch {
+pub fn saved_label(&self) -> &str { first_label(&self.saved) }
+
     pub(super) fn find(current: &str, saved: &str) -> Option<HostnameMismatch> {
         // The name becomes part of a command that root runs.
         let is_usable = saved.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -35,14 +36,6 @@ impl HostnameMismatch {
         Some(HostnameMismatch { current: current.to_owned(), saved: saved.to_owned(), fix })
     }
 
-    pub(super) fn write_text(&self, output: &mut Output) {
-        output.line(format_args!(
-            "This board's hostname is {}, so clients cannot reach it as {}.local. To fix that, run",
-            self.current,
-            first_label(&self.saved)
-        ));
-        output.line(format_args!("  {}", self.fix));
-    }
 }
 
 fn first_label(hostname: &str) -> &str {

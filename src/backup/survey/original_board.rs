@@ -2,21 +2,21 @@
 
 use std::time::{Duration, SystemTime};
 
-use solder_base::signal::join_all;
-use solder_base::types::MemberRow;
-use solder_cluster::member::CaBackup;
-use solder_config::Settings;
+use solder_base::signal::{join_all};
+use solder_base::types::{MemberRow};
+use solder_cluster::member::{CaBackup};
+use solder_config::{Settings};
 use solder_peer::{MemberListClient, Tls};
 
-use super::backup::Backup;
-use super::probe::parse_urls;
-use super::survey::Survey;
-use crate::commands::cluster::board_part::BoardPart;
+use crate::file::{Backup};
+use crate::survey::probe::{parse_urls};
+use crate::survey::{Survey};
+use crate::board_part::{BoardPart};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Changes nothing. Without keys of the cluster, finds the board only at its address in the backup.
-pub(crate) fn is_running(
+pub fn is_running(
     part: &BoardPart,
     settings: &Settings,
     backup: &Backup,

@@ -1,24 +1,24 @@
 //! The steps that `restore` and `recover` share when they replace the systemd service's data:
 //! checking permissions first, waiting for the restarted server, and rolling back after a failure.
 
-use std::path::Path;
+use std::path::{Path};
 
 use rustix::fs::{Access, access};
-use solder_base::system::act_as_owner;
-use solder_base::types::KeyRange;
+use solder_base::system::{act_as_owner, Owner};
+use solder_base::types::{KeyRange};
 use solder_client::client::{Client, ClientError};
-use solder_cluster::board;
+use solder_cluster::{board};
+use solder_command::error::{needs_login};
+use solder_command::systemd::{Unit};
+use solder_command::systemd::poll::{self, PollResult};
+use solder_command::{CliError, CliResult, ErrorCode, store};
 
-use crate::commands::cluster::board_part::Installation;
-use crate::support::data_dir::{Owner, Replacement};
-use crate::support::error::needs_login;
-use crate::support::systemd::Unit;
-use crate::support::systemd::poll::{self, PollResult};
-use crate::{CliError, CliResult, ErrorCode, store};
+use crate::board_part::{Installation};
+use crate::data_dir::{Replacement};
 
 /// Checks that this user can replace the data directory, and returns the user and group of the
 /// service.
-pub(super) fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<Owner> {
+pub fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<Owner> {
     let is_parent_writable =
         dir.parent().is_some_and(|parent| access(parent, Access::WRITE_OK).is_ok());
     if !is_parent_writable && !rustix::process::geteuid().is_root() {
@@ -36,7 +36,7 @@ pub(super) fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<
 }
 
 #[derive(PartialEq)]
-pub(super) enum Readiness {
+pub enum Readiness {
     Serving,
     /// The server waits for other boards to be restored too.
     AwaitingQuorum,
@@ -44,7 +44,7 @@ pub(super) enum Readiness {
 
 /// Checks whether the restored server serves, by reading an arbitrary key. A demand for a login
 /// also shows that it does. A board that is not alone cannot serve until others are restored.
-pub(super) async fn poll_serving(
+pub async fn poll_serving(
     client: &Client,
     is_alone: bool,
 ) -> Result<PollResult<Readiness>, ClientError> {
@@ -61,7 +61,7 @@ pub(super) async fn poll_serving(
 
 /// Rolls back to the old data, and returns an error that reports both the failure and the result of
 /// the rollback. `verb` completes the sentence "Nothing was ...".
-pub(super) fn roll_back(
+pub fn roll_back(
     unit: &Unit,
     replacement: Option<Replacement>,
     error: CliError,
@@ -71,7 +71,7 @@ pub(super) fn roll_back(
 }
 
 /// Like `roll_back`, but also undoes the installation of a board part.
-pub(crate) fn roll_back_board(
+pub fn roll_back_board(
     unit: &Unit,
     replacement: Option<Replacement>,
     installation: Option<Installation<'_>>,

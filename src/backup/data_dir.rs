@@ -18,46 +18,39 @@
 //!
 //! `crash_point` marks the places at which tests kill the process.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr};
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io;
+use std::{io};
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::ffi::{OsStrExt as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{
-    Access, CWD, Dir, Mode, OFlags, RenameFlags, access, openat, renameat_with, statvfs,
-};
-use rustix::io::Errno;
+use rustix::fs::{Access, CWD, Dir, Mode, OFlags, RenameFlags, access, openat, renameat_with, statvfs};
+use rustix::io::{Errno};
 use rustix::process::{geteuid, getuid};
-pub(crate) use solder_base::system::Owner;
-use solder_base::system::{
-    OwnerGuard, act_as_owner, check_links, foreign_link_error, if_exists, sync_directory,
-    with_suffix, write_as_owner,
-};
-use solder_base::types::crash_point;
+use solder_base::system::{Owner, OwnerGuard, act_as_owner, check_links, foreign_link_error, if_exists, sync_directory, with_suffix, write_as_owner};
+use solder_base::types::{crash_point};
 use solder_cluster::board::record::{self, BoardName};
-use solder_cluster::board::swap::ContentSwap;
-use solder_cluster::board::{has_data, swap, tls_dir};
-use solder_cluster::startup;
-use solder_peer::TlsIdentity;
-
-use crate::{CliError, CliResult, Progress};
+use solder_cluster::board::swap::{ContentSwap, self};
+use solder_cluster::board::{has_data, tls_dir};
+use solder_cluster::{startup};
+use solder_peer::{TlsIdentity};
+use solder_command::{CliError, CliResult, Progress};
 
 /// Reads an optional fact from a data directory, with the permissions of its owner.
-pub(crate) fn inspect<T>(dir: &Path, read: impl FnOnce(&Path) -> Option<T>) -> Option<T> {
+pub fn inspect<T>(dir: &Path, read: impl FnOnce(&Path) -> Option<T>) -> Option<T> {
     let _owner = act_as_owner(dir).ok()?;
     read(dir)
 }
 
 /// The board's certificates and keys, if they are intact.
-pub(crate) fn keys(dir: &Path) -> Option<TlsIdentity> {
+pub fn keys(dir: &Path) -> Option<TlsIdentity> {
     inspect(dir, |dir| TlsIdentity::open(&tls_dir(dir)).ok()?)
 }
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
-pub(crate) struct Replacement {
+pub struct Replacement {
     dir: PathBuf,
     /// The old data, next to `dir` or inside it. The backup is empty if there was no old data.
     backup: PathBuf,
@@ -65,7 +58,7 @@ pub(crate) struct Replacement {
 
 /// Replaces the data in `dir` with new data that belongs to `owner`. `fill` must create and
 /// populate a directory at the path that it is given. After an error, the old data still applies.
-pub(crate) fn replace(
+pub fn replace(
     dir: &Path,
     owner: Owner,
     fill: impl FnOnce(&Path) -> CliResult,
@@ -115,14 +108,14 @@ fn guard_swap(dir: &Path, is_in_place: bool) -> io::Result<Option<OwnerGuard>> {
 impl Replacement {
     /// Accepts the new data and returns the path of the backup. Deletes the backup if no client
     /// ever used that store.
-    pub(crate) fn commit(self) -> Option<PathBuf> {
+    pub fn commit(self) -> Option<PathBuf> {
         // If the store cannot be read, it counts as used and is kept.
         let no_discovery_token = "";
         let evidence_of_use = act_as_owner(&self.backup).map(|_owner| {
             startup::find_store_use(
                 &self.backup,
                 no_discovery_token,
-                &solder_daemon::DeviceKeyLayout,
+                &solder_config::DeviceKeyLayout,
             )
         });
         let is_unused = matches!(evidence_of_use, Ok(Ok(None)));
@@ -133,7 +126,7 @@ impl Replacement {
     }
 
     /// Restores the old data and deletes the new data.
-    pub(crate) fn undo(self) -> CliResult {
+    pub fn undo(self) -> CliResult {
         let Replacement { dir, backup } = &self;
         let rejected = lock(dir)
             .and_then(|swap| {
@@ -157,7 +150,7 @@ impl Replacement {
 ///
 /// If root does this in another user's directory, such as `/var/lib/etcd`, that user gets the new
 /// files. The user's server could not open them otherwise.
-pub(crate) fn create<T>(dir: &Path, fill: impl FnOnce() -> CliResult<T>) -> CliResult<T> {
+pub fn create<T>(dir: &Path, fill: impl FnOnce() -> CliResult<T>) -> CliResult<T> {
     let failed = |error: io::Error| CliError::file(dir, &error);
     let dir = std::path::absolute(dir).map_err(failed)?;
     let _owner = write_as_owner(&dir).map_err(failed)?;
@@ -302,12 +295,12 @@ fn with_space_advice(error: CliError, dir: &Path) -> CliError {
     })
 }
 
-pub(crate) fn create_empty(new: &Path) -> CliResult {
+pub fn create_empty(new: &Path) -> CliResult {
     DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))
 }
 
 /// Copies those parts of the board's record that `new` lacks.
-pub(crate) fn copy_record(dir: &Path, new: &Path) -> CliResult {
+pub fn copy_record(dir: &Path, new: &Path) -> CliResult {
     let files =
         record::files(dir).map_err(|error| CliError::file(&dir.join(record::DIR), &error))?;
     for file in files.iter().filter(|file| !new.join(file).exists()) {
@@ -334,7 +327,7 @@ fn copy_record_file(dir: &Path, new: &Path, file: &Path) -> io::Result<()> {
 }
 
 /// Creates `new` as a copy of the data in `dir`. The copy shares no file with the original.
-pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
+pub fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
     let copier = Copier::new(dir)?;
     let is_in_place = new.starts_with(dir.canonicalize()?);
     DirBuilder::new().mode(0o700).create(new)?;

@@ -4,44 +4,44 @@
 //! A restore adds `past/restored`, by which a repeated command recognizes its own work. The file
 //! has the backup's ID, and the `Stage` that was reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use solder_base::system::{if_exists, write_atomic};
-use solder_base::types::hex;
-use solder_cluster::board;
+use solder_base::types::{hex};
+use solder_cluster::board::{self};
 use solder_cluster::board::record::{self, BoardName, SERVICES_FILE};
-use solder_cluster::member::CaBackup;
-use solder_peer::IdentityError;
+use solder_cluster::member::{CaBackup};
+use solder_peer::{IdentityError};
 use solder_services::{add_saved_instances, saved_instance_ids};
+use solder_command::{CliError, CliResult, ErrorCode};
 
-use super::entry::read_regular_file;
-use crate::support::data_dir;
-use crate::{CliError, CliResult, ErrorCode};
+use super::entry::{read_regular_file};
+use crate::{data_dir};
 
 const STAGE_FILE: &str = "restored";
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SavedRecord {
+pub struct SavedRecord {
     /// A random ID of this backup.
     id: String,
-    pub(crate) name: String,
+    pub name: String,
     pub(super) member: u64,
     incarnation: Option<u64>,
     /// An encoded `CaBackup`, if the board has the CA key.
     ca: Option<String>,
     /// The IDs of the added services.
-    pub(crate) services: Vec<String>,
+    pub services: Vec<String>,
     /// By their paths in the data directory.
     files: BTreeMap<PathBuf, String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Stage {
+pub enum Stage {
     /// All files are in place.
     Installed,
     /// The board has served, and its units were started.
@@ -50,7 +50,7 @@ pub(crate) enum Stage {
 
 impl SavedRecord {
     /// Call this as the directory's owner, who may have put links there.
-    pub(crate) fn read(dir: &Path) -> CliResult<SavedRecord> {
+    pub fn read(dir: &Path) -> CliResult<SavedRecord> {
         if !board::has_data(dir) {
             let message = "this board has no data to back up yet. See `systemctl status solder`";
             return Err(CliError::other(message).with_code(ErrorCode::Unavailable));
@@ -89,16 +89,16 @@ impl SavedRecord {
     }
 
     /// Whether the backup was made from this very data directory.
-    pub(crate) fn is_from(&self, dir: &Path) -> bool {
+    pub fn is_from(&self, dir: &Path) -> bool {
         self.incarnation.is_some() && self.incarnation == data_dir::inspect(dir, board::incarnation)
     }
 
-    pub(crate) fn has_ca(&self) -> bool {
+    pub fn has_ca(&self) -> bool {
         self.ca.is_some()
     }
 
     /// `backup` names the file in errors.
-    pub(crate) fn ca(&self, backup: &Path) -> Result<Option<CaBackup>, IdentityError> {
+    pub fn ca(&self, backup: &Path) -> Result<Option<CaBackup>, IdentityError> {
         self.ca.as_ref().map(|text| CaBackup::decode(text.as_bytes(), backup)).transpose()
     }
 
@@ -120,7 +120,7 @@ impl SavedRecord {
     }
 
     /// How far this backup was restored in `dir`.
-    pub(crate) fn stage(&self, dir: &Path) -> Option<Stage> {
+    pub fn stage(&self, dir: &Path) -> Option<Stage> {
         let path = dir.join(record::DIR).join(STAGE_FILE);
         let json = data_dir::inspect(dir, |_| read_regular_file(&path).ok())?;
         let (id, stage): (String, Stage) = serde_json::from_slice(&json).ok()?;

@@ -1,14 +1,13 @@
 //! Finds the systemd units that an operator has enabled or changed for Solder.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::input;
-use solder_base::system::if_exists;
-
-use crate::commands::singleton::{DROP_IN, UNITS_DIR};
-use crate::support::systemd::systemctl;
+use solder_base::{input};
+use solder_base::system::{if_exists};
+use solder_services::{SINGLETON_DROP_IN, UNITS_DIR};
+use solder_command::systemd::{systemctl};
 
 pub(super) const BACKUP_TIMER: &str = "solder-backup.timer";
 /// The timer's service creates only this directory. See `packaging/backup`.
@@ -33,7 +32,7 @@ pub(super) fn enabled() -> io::Result<Vec<String>> {
 pub(super) fn drop_ins() -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for dir in directories(".d")? {
-        let is_wanted = |file: &PathBuf| is_solders(&dir) || name(file) == DROP_IN;
+        let is_wanted = |file: &PathBuf| is_solders(&dir) || name(file) == SINGLETON_DROP_IN;
         files.extend(list(&dir)?.into_iter().filter(is_wanted));
     }
     Ok(files)

@@ -3,13 +3,11 @@
 //! Files with live state, such as a sensor's file or a program's log, must not be restored. So a
 //! path counts only in a setting that is known to name a fixed file.
 
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::ffi::{OsString};
 
-use clap::CommandFactory as _;
-use solder_base::input;
-
-use crate::{Cli, argument_file};
+use solder_base::{input};
 
 /// The `PATH` of a systemd service.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
@@ -75,23 +73,19 @@ pub(super) struct JobFiles {
     pub(super) output: Option<PathBuf>,
 }
 
-/// Returns `None` if `file` does not hold arguments of `command`. It may be a template.
-pub(super) fn of_job(command: &str, file: &Path) -> Option<JobFiles> {
-    let args = vec!["solder".into(), command.into(), format!("@{}", file.display()).into()];
-    let matches = Cli::command().try_get_matches_from(argument_file::expand(args).ok()?).ok()?;
-    let (_, matches) = matches.subcommand()?;
+/// Reads the names and values of a command's arguments from a file. Returns `None` if the file does
+/// not hold arguments of that command. It may be a template.
+pub type JobParser = fn(command: &str, file: &Path) -> Option<Vec<(String, OsString)>>;
 
-    let dir = file.parent()?;
-    let mut files = JobFiles::default();
-    for id in matches.ids().map(clap::Id::as_str) {
-        for value in matches.try_get_raw(id).into_iter().flatten().flatten() {
-            match id {
+pub(super) fn of_job(command: &str, file: &Path, parse: JobParser) -> Option<JobFiles> {
+let dir = file.parent()?;
+let mut files = JobFiles::default();
+for (id, value) in parse(command, file)? {
+match id.as_str() {
                 "template" => files.inputs.push(dir.join(value)),
                 "file" => files.output = dir.join(value).canonicalize().ok(),
                 "check" => files.inputs.extend(of_command(value.to_str()?)),
-                _ => files.inputs.extend(of_setting(id, value.to_str()?)),
-            }
-        }
-    }
-    Some(files)
+                _ => files.inputs.extend(of_setting(&id, value.to_str()?)),
+            }}
+Some(files)
 }

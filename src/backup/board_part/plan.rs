@@ -2,21 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
+use serde::{Serialize};
 use solder_base::system::{host_name, if_exists};
-use solder_base::types::NodeId;
-use solder_raft_store::snapshot::SnapshotExtract;
-use solder_services::RestoredDrains;
+use solder_base::types::{NodeId};
+use solder_raft_store::snapshot::{SnapshotExtract};
+use solder_services::{RestoredDrains};
+use solder_command::systemd::settings::{ENVIRONMENT_FILE};
+use solder_command::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind};
-use super::hostname::HostnameMismatch;
+use super::hostname::{HostnameMismatch};
 use super::units::{self, list, name};
 use super::{BoardPart, LocalBoard, NotSaved, join_settings};
-use crate::support::systemd::settings::ENVIRONMENT_FILE;
-use crate::{CliError, CliResult, Output};
 
-pub(crate) struct PartPlan<'a> {
-    pub(crate) part: &'a BoardPart,
+pub struct PartPlan<'a> {
+    pub part: &'a BoardPart,
     pub(super) board: &'a LocalBoard,
     pub(super) changes: Vec<FileChange<'a>>,
     pub(super) units_to_enable: Vec<String>,
@@ -32,7 +32,7 @@ pub(super) enum FileChange<'a> {
 
 impl<'a> PartPlan<'a> {
     /// `store` has the private keys of the same backup.
-    pub(crate) fn new(
+    pub fn new(
         part: &'a BoardPart,
         store: &SnapshotExtract,
         board: &'a LocalBoard,
@@ -58,7 +58,7 @@ impl<'a> PartPlan<'a> {
     }
 
     /// Whether the board has all files and units already.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.units_to_enable.is_empty()
     }
 
@@ -111,7 +111,7 @@ impl<'a> PartPlan<'a> {
         if_exists(Entry::read(path, self.board.owner)).map_err(|error| CliError::file(path, &error))
     }
 
-    pub(crate) fn report(&self) -> PartReport {
+    pub fn report(&self) -> PartReport {
         let mut report = PartReport {
             name: self.part.record.name.clone(),
             services: self.part.record.services.clone(),
@@ -146,60 +146,23 @@ fn is_equivalent(old: &Entry, new: &Entry) -> bool {
 }
 
 #[derive(Default, Serialize)]
-pub(crate) struct PartReport {
-    name: String,
-    created_files: Vec<PathBuf>,
-    replaced_files: Vec<PathBuf>,
-    removed_files: Vec<PathBuf>,
-    services: Vec<String>,
+pub struct PartReport {
+    pub name: String,
+    pub created_files: Vec<PathBuf>,
+    pub replaced_files: Vec<PathBuf>,
+    pub removed_files: Vec<PathBuf>,
+    pub services: Vec<String>,
     /// The instances that are drained in the backup. `None` is the whole board.
-    drains: Vec<Option<String>>,
-    enabled_units: Vec<String>,
+    pub drains: Vec<Option<String>>,
+    pub enabled_units: Vec<String>,
     /// What the operator must still install.
-    missing: Vec<NotSaved>,
-    hostname: Option<HostnameMismatch>,
+    pub missing: Vec<NotSaved>,
+    pub hostname: Option<HostnameMismatch>,
     /// The directory with the replaced and removed files.
-    pub(super) old_files: Option<PathBuf>,
+    pub old_files: Option<PathBuf>,
     /// The units that are enabled, but did not start.
-    pub(super) failed_units: Vec<String>,
+    pub failed_units: Vec<String>,
 }
 
-impl PartReport {
-    pub(crate) fn write_text(&self, output: &mut Output) {
-        output.line(format_args!("Board {}:", self.name));
-        let mut row = |label: &str, text: &dyn std::fmt::Display| {
-            output.single_line(format_args!("  {label:<8} {text}"));
-        };
 
-        for (label, paths) in [
-            ("create", &self.created_files),
-            ("replace", &self.replaced_files),
-            ("remove", &self.removed_files),
-        ] {
-            for path in paths {
-                row(label, &path.display());
-            }
-        }
-        for (label, names) in [("service", &self.services), ("enable", &self.enabled_units)] {
-            for name in names {
-                row(label, name);
-            }
-        }
-        for drain in &self.drains {
-            row("drain", &drain.as_deref().unwrap_or("the whole board"));
-        }
-        for file in &self.missing {
-            row("missing", file);
-        }
 
-        if !self.missing.is_empty() {
-            output.line("The backup cannot provide the missing files. Install them yourself");
-        }
-        if let Some(dir) = &self.old_files {
-            output.line(format_args!("The previous files are in {}", dir.display()));
-        }
-        if let Some(hostname) = &self.hostname {
-            hostname.write_text(output);
-        }
-    }
-}

@@ -8,42 +8,40 @@
 
 use std::time::{Duration, SystemTime};
 
-use solder_base::signal::join_all;
-use solder_base::system::act_as_owner;
-use solder_base::types::MemberRow;
-use solder_cluster::board;
-use solder_config::Settings;
-use solder_peer::{
-    ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
-};
+use solder_base::signal::{join_all};
+use solder_base::system::{act_as_owner};
+use solder_base::types::{MemberRow};
+use solder_cluster::{board};
+use solder_config::{Settings};
+use solder_peer::{ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
+use solder_command::{CliError, CliResult};
 
-use super::members::display_name;
-use crate::{CliError, CliResult};
+use crate::survey::members::{display_name};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct Prober {
+pub struct Prober {
     client: MemberListClient,
     own_urls: Vec<PeerUrl>,
     /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster`
     /// and has no CA of its own.
-    pub(super) has_ca_key: Option<bool>,
+    pub has_ca_key: Option<bool>,
 }
 
-pub(super) struct ClusterProbe {
-    pub(super) own: Greeting,
-    pub(super) is_voter: bool,
-    pub(super) others: Vec<ProbedBoard>,
+pub struct ClusterProbe {
+    pub own: Greeting,
+    pub is_voter: bool,
+    pub others: Vec<ProbedBoard>,
 }
 
-pub(super) struct ProbedBoard {
-    pub(super) name: String,
-    pub(super) is_voter: bool,
-    pub(super) state: Result<Greeting, ProbeError>,
+pub struct ProbedBoard {
+    pub name: String,
+    pub is_voter: bool,
+    pub state: Result<Greeting, ProbeError>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ProbeError {
+pub enum ProbeError {
     #[error(transparent)]
     Exchange(ExchangeError),
     #[error("another board has its address")]
@@ -51,7 +49,7 @@ pub(super) enum ProbeError {
 }
 
 impl Prober {
-    pub(super) fn new(settings: &Settings) -> CliResult<Prober> {
+    pub fn new(settings: &Settings) -> CliResult<Prober> {
         let dir = &settings.data_dir;
         let owner = act_as_owner(dir).map_err(|error| CliError::file(dir, &error))?;
         let tls_dir = board::tls_dir(dir);
@@ -80,7 +78,7 @@ impl Prober {
     }
 
     /// Fails if this board's own server does not respond.
-    pub(super) async fn probe(&self) -> Result<ClusterProbe, ExchangeError> {
+    pub async fn probe(&self) -> Result<ClusterProbe, ExchangeError> {
         let (own, MemberList { members, .. }) = self.client.probe(&self.own_urls, TIMEOUT).await?;
         let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
 
@@ -102,6 +100,6 @@ impl Prober {
     }
 }
 
-pub(super) fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
+pub fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect()
 }

@@ -13,24 +13,23 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use solder_base::system::{create_private, if_exists, sync_directory};
-use solder_base::types::crash_point;
-use solder_cluster::board::swap;
+use solder_base::system::{create_private, if_exists, sync_directory, Owner};
+use solder_base::types::{crash_point};
+use solder_cluster::board::{swap};
+use solder_services::{UNITS_DIR};
+use solder_command::systemd::{Unit, systemctl};
+use solder_command::{CliError, CliResult, progress};
 
 use super::entry::{Entry, EntryKind};
-use super::plan::FileChange;
+use super::plan::{FileChange};
 use super::units::{BACKUP_TIMER, missing_backup_dir};
 use super::{PartPlan, PartReport, Stage};
-use crate::commands::singleton::UNITS_DIR;
-use crate::support::data_dir::Owner;
-use crate::support::systemd::{Unit, systemctl};
-use crate::{CliError, CliResult, progress};
 
 /// In the config directory, `replaced.old-DATE` keeps the previous files under their full paths.
 pub(super) const REPLACED_DIR: &str = "replaced";
 
-pub(crate) struct Installation<'a> {
-    pub(crate) plan: PartPlan<'a>,
+pub struct Installation<'a> {
+    pub plan: PartPlan<'a>,
     /// How many of the plan's changes were begun.
     begun: usize,
     enabled_units: Vec<String>,
@@ -40,13 +39,13 @@ pub(crate) struct Installation<'a> {
 }
 
 impl<'a> Installation<'a> {
-    pub(crate) fn new(plan: PartPlan<'a>) -> Installation<'a> {
+    pub fn new(plan: PartPlan<'a>) -> Installation<'a> {
         let was_unfinished = plan.board.marker.exists();
         Installation { plan, begun: 0, enabled_units: Vec::new(), old_files: None, was_unfinished }
     }
 
     /// Writes the files and enables the units. Returns the service with its new drop-ins.
-    pub(crate) fn write_files(&mut self) -> CliResult<Unit> {
+    pub fn write_files(&mut self) -> CliResult<Unit> {
         self.hold()?;
         self.keep_old_files()?;
 
@@ -85,7 +84,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Adds the board's name, services, limits and drains to a data directory.
-    pub(crate) fn write_record(&self, dir: &Path) -> CliResult {
+    pub fn write_record(&self, dir: &Path) -> CliResult {
         let record = &self.plan.part.record;
         Owner::of(dir)?.run(|| {
             record.merge_into(dir)?;
@@ -95,7 +94,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Keeps the service from starting, unless only the data changes.
-    pub(crate) fn hold(&self) -> CliResult {
+    pub fn hold(&self) -> CliResult {
         if self.plan.is_empty() {
             return Ok(());
         }
@@ -106,7 +105,7 @@ impl<'a> Installation<'a> {
             .map_err(|error| CliError::file(&board.marker, &error))
     }
 
-    pub(crate) fn release(&self) -> CliResult {
+    pub fn release(&self) -> CliResult {
         let board = self.plan.board;
         if !board.marker.exists() {
             return Ok(());
@@ -118,7 +117,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Starts the units. The board is restored even if a unit fails.
-    pub(crate) fn finish(self, data_dir: &Path) -> PartReport {
+    pub fn finish(self, data_dir: &Path) -> PartReport {
         self.warn_about_backup_dir();
         let mut report = self.plan.report();
         report.old_files = self.old_files;
@@ -151,7 +150,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Brings the previous files and units back.
-    pub(crate) fn undo(self) -> CliResult {
+    pub fn undo(self) -> CliResult {
         for unit in &self.enabled_units {
             systemctl(&["disable", "--no-reload", unit])?;
         }

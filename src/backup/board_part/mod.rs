@@ -26,42 +26,44 @@ mod record;
 mod references;
 mod units;
 
-use std::env;
+use std::{env};
 use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use solder_raft_store::snapshot::envelope;
+use solder_raft_store::snapshot::{envelope};
+use solder_command::{CliError, CliResult, ErrorCode};
 
 use self::entry::{Entry, EntryKind, is_administrator};
-pub(crate) use self::install::Installation;
-pub(crate) use self::local_board::LocalBoard;
-pub(crate) use self::plan::{PartPlan, PartReport};
-pub(crate) use self::record::{SavedRecord, Stage};
-use crate::{CliError, CliResult, ErrorCode};
+pub use self::hostname::HostnameMismatch;
+pub use self::references::JobParser;
+pub use self::install::Installation;
+pub use self::local_board::LocalBoard;
+pub use self::plan::{PartPlan, PartReport};
+pub use self::record::{SavedRecord, Stage};
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct BoardPart {
-    pub(crate) record: SavedRecord,
+pub struct BoardPart {
+    pub record: SavedRecord,
     #[serde(default)]
     hostname: String,
     /// The board's settings rule out an invite URL.
     #[serde(default)]
-    pub(crate) has_static_members: bool,
+    pub has_static_members: bool,
     config_dir: PathBuf,
     /// A directory comes before its files.
     entries: Vec<Entry>,
     /// Solder's optional units that are enabled.
-    pub(crate) units: Vec<String>,
-    pub(crate) not_saved: Vec<NotSaved>,
+    pub units: Vec<String>,
+    pub not_saved: Vec<NotSaved>,
 }
 
 /// A file that the board needs, but that a restore does not bring back.
 #[derive(Clone, PartialEq, Serialize, Deserialize, derive_more::Display)]
 #[display("{path} ({reason})")]
-pub(crate) struct NotSaved {
+pub struct NotSaved {
     path: String,
     reason: String,
 }
@@ -73,12 +75,12 @@ impl NotSaved {
 }
 
 impl BoardPart {
-    pub(crate) fn files(&self) -> Vec<&Path> {
+    pub fn files(&self) -> Vec<&Path> {
         let files = self.entries.iter().filter(|entry| entry.kind != EntryKind::Directory);
         files.map(|entry| entry.path.as_path()).collect()
     }
 
-    pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let json = serde_json::to_string(self)? + "\n";
         let mut pieces = vec![json.as_bytes()];
         pieces.extend(self.entries.iter().map(|entry| entry.content.as_slice()));
@@ -86,12 +88,12 @@ impl BoardPart {
     }
 
     /// Reads the part of a full backup, to inspect it. Returns `None` for any other file.
-    pub(crate) fn read(path: &Path) -> CliResult<Option<BoardPart>> {
+    pub fn read(path: &Path) -> CliResult<Option<BoardPart>> {
         open_envelope(path).map(|file| BoardPart::read_envelope(file, path)).transpose()
     }
 
     /// Like `read`, for a part that is to be installed on `board`.
-    pub(crate) fn read_for(board: &LocalBoard, path: &Path) -> CliResult<Option<BoardPart>> {
+    pub fn read_for(board: &LocalBoard, path: &Path) -> CliResult<Option<BoardPart>> {
         let Some(file) = open_envelope(path) else { return Ok(None) };
         check_writers(path, &file.metadata()?)?;
 

@@ -16,19 +16,17 @@ mod file;
 mod records;
 mod scan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap};
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{AuthState, ClusterId, EntryId, Membership, Revision, USERS_ROW};
-use solder_raft_store::snapshot::{
-    self, Block, BlockSource, Head, SnapshotError, SnapshotExtract, SnapshotSummary,
-};
+use solder_raft_store::snapshot::{self, Block, BlockSource, Head, SnapshotError, SnapshotExtract, SnapshotSummary};
+use solder_command::{progress};
 
 use self::bbolt::{Cursor, Database};
-use self::error::ImportError;
+use self::error::{ImportError};
+use self::scan::{Contents};
 pub use self::file::HashCheck;
-use self::scan::Contents;
-use crate::progress;
 
 /// The imported data counts as the first entry of the new Raft log. A member that joins later lacks
 /// this entry, and therefore receives a copy of the store.
@@ -71,12 +69,12 @@ impl EtcdSnapshot {
     }
 
     /// The number of members in etcd's cluster.
-    pub(crate) fn members(&self) -> u64 {
+    pub fn members(&self) -> u64 {
         self.contents.members
     }
 
     /// Everything except the keys.
-    pub(crate) fn extract(&self) -> SnapshotExtract {
+    pub fn extract(&self) -> SnapshotExtract {
         let Contents { auth, leases, .. } = &self.contents;
 
         let mut members = Vec::new();

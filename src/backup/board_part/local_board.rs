@@ -3,25 +3,26 @@
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
-use rustix::io::Errno;
-use solder_cluster::board;
-use solder_cluster::board::record::BoardName;
+use rustix::io::{Errno};
+use solder_cluster::{board};
+use solder_cluster::board::record::{BoardName};
 use solder_config::{Flags, Item, Settings, Sources};
-use solder_peer::TlsIdentity;
-use solder_services::saved_instance_ids;
+use solder_peer::{TlsIdentity};
+use solder_services::{saved_instance_ids};
+use solder_base::system::{Owner};
+use solder_command::systemd::{Unit};
+use solder_command::systemd::config_copy::{ConfigCopy};
+use solder_command::{CliError, CliResult, ErrorCode};
 
 use super::{BoardPart, join_settings};
-use crate::support::data_dir::{self, Owner};
-use crate::support::systemd::Unit;
-use crate::support::systemd::config_copy::ConfigCopy;
-use crate::{CliError, CliResult, ErrorCode};
+use crate::{data_dir};
 
-pub(crate) struct LocalBoard {
-    pub(crate) settings: Settings,
+pub struct LocalBoard {
+    pub settings: Settings,
     /// The user of the server.
-    pub(crate) owner: Owner,
+    pub owner: Owner,
     /// If this is set, `sources` and `settings` are the last configuration that was valid.
-    pub(crate) config_error: Option<CliError>,
+    pub config_error: Option<CliError>,
     pub(super) sources: Sources,
     pub(super) config_dir: PathBuf,
     /// See `Unit::unfinished_restore`.
@@ -30,7 +31,7 @@ pub(crate) struct LocalBoard {
 
 impl LocalBoard {
     /// Changes nothing. `command` is the one to repeat with sudo.
-    pub(crate) fn find(unit: &Unit, command: &str) -> CliResult<LocalBoard> {
+    pub fn find(unit: &Unit, command: &str) -> CliResult<LocalBoard> {
         let config_dir = unit.config_dir();
         if access(&config_dir, Access::WRITE_OK) == Err(Errno::ACCESS) {
             let message = format!("only root can do this. Run `sudo solder {command}`");
@@ -66,7 +67,7 @@ impl LocalBoard {
 
     /// Returns this board's name if it is set up as another board than that of `part`. A new SD
     /// card is not set up, whatever its host name is.
-    pub(crate) fn other_name(&self, part: &BoardPart) -> Option<String> {
+    pub fn other_name(&self, part: &BoardPart) -> Option<String> {
         let dir = &self.settings.data_dir;
         let saved = &part.record;
         let name = match data_dir::inspect(dir, BoardName::read) {

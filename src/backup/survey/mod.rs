@@ -4,35 +4,39 @@
 //! everything. So a *survey* also asks the cluster's members. Every acknowledged revocation has
 //! reached a quorum of voters. The survey has therefore seen them all if it has read a quorum.
 
+pub mod members;
+pub mod original_board;
+pub mod probe;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_io::block_on;
-use serde::Serialize;
+use async_io::{block_on};
+use serde::{Serialize};
 use solder_base::types::{NodeId, Revision};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
+use solder_cluster::{board};
+use solder_cluster::member::{CaBackup};
 use solder_cluster::startup::{BackupRelation, Predecessor};
-use solder_config::Settings;
+use solder_config::{Settings};
 
-use super::access::CurrentData;
-use super::backup::Backup;
-use super::members::{self, MemberData, MemberResponses, display_name};
-use crate::support::data_dir;
+use crate::restore::access::{CurrentData};
+use crate::file::{Backup};
+use crate::survey::members::{MemberData, MemberResponses, display_name};
+use crate::{data_dir};
 
-pub(super) struct Survey {
+pub struct Survey {
     /// The newest credentials, if any board has newer data than the backup.
     newest: Option<CurrentData>,
     /// The highest revision in the backup or on any board.
-    pub(super) revision: Revision,
-    pub(super) report: SurveyReport,
+    pub revision: Revision,
+    pub report: SurveyReport,
 }
 
 /// The fields that a survey adds to the result of a command.
 #[derive(Clone, Serialize)]
-pub(super) struct SurveyReport {
-    pub(super) revocations_may_be_missing: bool,
+pub struct SurveyReport {
+    pub revocations_may_be_missing: bool,
     /// The other boards that have sent their credentials.
-    pub(super) responding_boards: BTreeSet<String>,
+    pub responding_boards: BTreeSet<String>,
     /// The remaining boards, each with the reason.
     silent_boards: BTreeMap<String, String>,
 }
@@ -40,7 +44,7 @@ pub(super) struct SurveyReport {
 impl Survey {
     /// Changes nothing, and works whether or not this board's server runs. `own` is this board's
     /// data, and `ca` is the CA of the backup's cluster.
-    pub(super) fn take(
+    pub fn take(
         settings: &Settings,
         backup: &Backup,
         own: Option<&CurrentData>,
@@ -70,13 +74,13 @@ impl Survey {
     }
 
     /// The data from which the restore takes its credentials.
-    pub(super) fn newest<'a>(&'a self, own: Option<&'a CurrentData>) -> Option<&'a CurrentData> {
+    pub fn newest<'a>(&'a self, own: Option<&'a CurrentData>) -> Option<&'a CurrentData> {
         self.newest.as_ref().or(own)
     }
 
     /// The data with which the final report compares the result. If this board was in use in
     /// another cluster, the report must say what the board has lost.
-    pub(super) fn replaced(&self, own: Option<CurrentData>) -> Option<CurrentData> {
+    pub fn replaced(&self, own: Option<CurrentData>) -> Option<CurrentData> {
         let was_used_elsewhere = own.as_ref().is_some_and(|own| {
             let cluster = &own.store.cluster;
             let is_used =
@@ -184,7 +188,7 @@ fn has_read_quorum(
 
 impl SurveyReport {
     /// `incarnation` identifies this board, which is not listed.
-    pub(super) fn new(
+    pub fn new(
         responses: &MemberResponses,
         incarnation: Option<u64>,
         is_complete: bool,
@@ -203,7 +207,7 @@ impl SurveyReport {
     }
 
     /// Warns on standard error if revocations may be missing.
-    pub(super) fn print(&self) {
+    pub fn print(&self) {
         if !self.revocations_may_be_missing {
             return;
         }

@@ -1,35 +1,35 @@
 //! Finds the running members of a backup's cluster, and requests their credentials. This changes
 //! nothing on any board.
 
-use std::iter;
+use std::{iter};
 
-use solder_base::signal::join_all;
+use solder_base::signal::{join_all};
 use solder_base::types::{ClusterId, MemberRow, NodeId};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
+use solder_cluster::{board};
+use solder_cluster::member::{CaBackup};
 use solder_cluster::startup::{ClusterSummary, Predecessor};
-use solder_config::Settings;
+use solder_config::{Settings};
 use solder_peer::{CredentialsClient, CredentialsError, CredentialsResponse, PeerUrl, Tls};
 
-use super::probe::parse_urls;
-use crate::support::data_dir;
+use crate::survey::probe::{parse_urls};
+use crate::{data_dir};
 
 /// A member as a backup or a board lists it.
-pub(super) struct KnownMember {
+pub struct KnownMember {
     cluster: ClusterId,
-    pub(super) id: NodeId,
-    pub(super) row: MemberRow,
+    pub id: NodeId,
+    pub row: MemberRow,
 }
 
 /// The response of the board at a member's address, which may be another member by now.
-pub(super) struct MemberData {
+pub struct MemberData {
     asked: KnownMember,
-    pub(super) response: CredentialsResponse,
-    pub(super) store: Predecessor,
+    pub response: CredentialsResponse,
+    pub store: Predecessor,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AskError {
+pub enum AskError {
     #[error("not asked, because this board has no certificate or CA key of that cluster")]
     NoKeys,
     #[error(transparent)]
@@ -37,14 +37,14 @@ pub(super) enum AskError {
 }
 
 #[derive(Default)]
-pub(super) struct MemberResponses {
-    pub(super) received: Vec<MemberData>,
-    pub(super) failed: Vec<(KnownMember, AskError)>,
+pub struct MemberResponses {
+    pub received: Vec<MemberData>,
+    pub failed: Vec<(KnownMember, AskError)>,
 }
 
 /// Asks the members in `backup` and in `own`, which is this board's data of that cluster. Then asks
 /// the members that those know, which may have joined or moved since.
-pub(super) async fn ask(
+pub async fn ask(
     clients: &[CredentialsClient],
     backup: &ClusterSummary,
     own: Option<&Predecessor>,
@@ -61,7 +61,7 @@ pub(super) async fn ask(
 
 /// Returns a client for each way in which this board can authenticate. Keys that cannot be loaded
 /// are skipped, because damaged files are a common reason to restore.
-pub(super) fn clients(settings: &Settings, ca: Option<&CaBackup>) -> Vec<CredentialsClient> {
+pub fn clients(settings: &Settings, ca: Option<&CaBackup>) -> Vec<CredentialsClient> {
     let own = data_dir::keys(&settings.data_dir);
     let saved = ca.and_then(|ca| ca.temporary_identity().ok());
 
@@ -75,7 +75,7 @@ pub(super) fn clients(settings: &Settings, ca: Option<&CaBackup>) -> Vec<Credent
 
 impl MemberResponses {
     /// The responses of all boards but this board, which has the given `incarnation`.
-    pub(super) fn others(&self, incarnation: Option<u64>) -> impl Iterator<Item = &MemberData> {
+    pub fn others(&self, incarnation: Option<u64>) -> impl Iterator<Item = &MemberData> {
         self.received
             .iter()
             .filter(move |data| Some(data.response.greeting.incarnation) != incarnation)
@@ -123,11 +123,11 @@ impl MemberResponses {
 }
 
 impl MemberData {
-    pub(super) fn id(&self) -> NodeId {
+    pub fn id(&self) -> NodeId {
         self.response.greeting.from
     }
 
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let listed = self.store.cluster.members().find(|(id, _)| *id == self.id());
         display_name(self.id(), listed.map_or(&self.asked.row, |(_, row)| row))
     }
@@ -141,7 +141,7 @@ impl MemberData {
     }
 }
 
-pub(super) fn display_name(id: NodeId, row: &MemberRow) -> String {
+pub fn display_name(id: NodeId, row: &MemberRow) -> String {
     if row.name.is_empty() { format!("member {id}") } else { row.name.clone() }
 }
 

@@ -12,25 +12,24 @@
 
 use std::path::{Path, PathBuf};
 
-use solder_base::system::act_as_owner;
-use solder_base::types::{Bytes, ClusterId, Index, hex};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
-use solder_cluster::startup::ClusterSummary;
-use solder_raft_store::snapshot;
+use solder_base::system::{act_as_owner};
+use solder_base::types::{Bytes, ClusterId, Index};
+use solder_cluster::{board};
+use solder_cluster::member::{CaBackup};
+use solder_cluster::startup::{ClusterSummary};
+use solder_raft_store::{snapshot};
+use solder_command::{systemd, CliError, CliResult};
 
-use crate::commands::cluster::board_part::BoardPart;
-use crate::support::systemd;
-use crate::{CliError, CliResult};
+use crate::board_part::{BoardPart};
 
 /// The file for a snapshot's CA.
-pub(crate) fn path(snapshot: &Path) -> PathBuf {
+pub fn path(snapshot: &Path) -> PathBuf {
     solder_base::system::with_suffix(snapshot, ".authority")
 }
 
 /// A CA from a local data directory, with the key hash and incarnation of that directory's member.
-pub(super) struct LocalCa {
-    pub(super) copy: CaBackup,
+pub struct LocalCa {
+    pub copy: CaBackup,
     member_key: Bytes,
     incarnation: Option<u64>,
 }
@@ -48,7 +47,7 @@ impl LocalCa {
 
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of
 /// `solder serve`.
-pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
+pub fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
     let dir = match dir {
         Some(dir) => dir.to_owned(),
         None => systemd::settings::data_dir()?,
@@ -63,7 +62,7 @@ pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot.
 /// This compares member keys, because unrelated clusters can have the same cluster ID. Returns the
 /// path of the new file.
-pub(super) fn save(mut local: LocalCa, snapshot: &Path) -> CliResult<PathBuf> {
+pub fn save(mut local: LocalCa, snapshot: &Path) -> CliResult<PathBuf> {
     let cluster = read_cluster(snapshot, local.copy.cluster())?;
     if !local.is_held_by_member_of(&cluster) {
         return Err(CliError::other(
@@ -79,14 +78,14 @@ pub(super) fn save(mut local: LocalCa, snapshot: &Path) -> CliResult<PathBuf> {
 }
 
 /// Reads only the member rows of a snapshot, which are enough to identify its cluster.
-fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
+pub fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
     let rows = snapshot::members(snapshot)?;
     Ok(ClusterSummary::new(id, Index::default(), &rows))
 }
 
 /// Reads the CA in a full backup, or else next to a snapshot of `cluster`. Fails if a backup of
 /// another cluster left it there.
-pub(crate) fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
+pub fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
     if let Some(part) = BoardPart::read(snapshot)?
         && let Some(ca) = part.record.ca(snapshot)?
     {
@@ -105,19 +104,3 @@ pub(crate) fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBac
     Ok(copy)
 }
 
-/// Prints the CA as part of a snapshot's status.
-pub(super) fn print_status(snapshot: &Path, cluster: ClusterId) {
-    let path = path(snapshot);
-    if !path.exists() {
-        return;
-    }
-
-    match read_cluster(snapshot, cluster).and_then(|cluster| load(snapshot, &cluster)) {
-        Ok(copy) => errln!(
-            "{} contains the CA of the snapshot's cluster: SHA-256 {}",
-            path.display(),
-            hex(copy.ca_fingerprint())
-        ),
-        Err(error) => errln!("{error}"),
-    }
-}

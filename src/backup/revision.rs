@@ -5,16 +5,16 @@
 //! So the revision is the Unix time in microseconds. No cluster writes a million times a second, so
 //! its revision never catches up with the clock.
 
-use std::ops::Range;
+use std::ops::{Range};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use solder_base::types::Revision;
-use solder_cluster::board::AutoCompaction;
-use solder_cluster::clock;
-use solder_config::Settings;
+use solder_base::types::{Revision};
+use solder_cluster::board::{AutoCompaction};
+use solder_cluster::{clock};
+use solder_config::{Settings};
 
-use super::backup::{Backup, BackupFile};
-use super::survey::Survey;
+use crate::file::{Backup, BackupFile};
+use crate::survey::{Survey};
 
 /// The years 2025 to 2199. Any other date is wrong. The end is far below 2^53, up to which
 /// JavaScript and jq represent integers exactly.
@@ -27,13 +27,13 @@ const FIXED_BUMP: i64 = 1_000_000_000;
 const BUMP_MIN: i64 = 1_000_000;
 
 /// The largest `--bump-revision`. Even on top of a revision from the clock, it stays below 2^53.
-pub(super) const BUMP_MAX: i64 = 1_000_000_000_000_000;
+pub const BUMP_MAX: i64 = 1_000_000_000_000_000;
 
 const HOUR_US: i64 = 3_600_000_000;
 
 /// Returns the revision of a restored cluster. `None` keeps the backup's revision and history.
 /// `bump` is `--bump-revision`.
-pub(super) fn for_restore(
+pub fn for_restore(
     settings: &Settings,
     backup: &Backup,
     survey: &Survey,
@@ -56,7 +56,7 @@ pub(super) fn for_restore(
 }
 
 /// Warns if the raised revision makes all of the backup's history old enough to be compacted.
-pub(super) fn warn_of_compaction(settings: &Settings) {
+pub fn warn_of_compaction(settings: &Settings) {
     if let Some(AutoCompaction::Revisions(count)) = settings.store.auto_compaction {
         errln!(
             "Warning: this board keeps only the last {count} revisions, so it discards the \
@@ -67,7 +67,7 @@ pub(super) fn warn_of_compaction(settings: &Settings) {
 }
 
 /// Whether only the clock keeps revisions from repeating, and that clock may be wrong.
-pub(super) fn depends_on_unconfirmed_date(survey: &Survey) -> bool {
+pub fn depends_on_unconfirmed_date(survey: &Survey) -> bool {
     let is_clock_reliable =
         is_usable(unix_time_us(), survey.revision) && clock::confirm_locally() != Some(false);
     survey.report.revocations_may_be_missing && !is_clock_reliable
@@ -96,7 +96,7 @@ fn for_static_member(saved: Revision, highest: Revision, bump: Option<i64>) -> R
 }
 
 /// The revision of a recovered cluster. `highest` is the highest revision on any reachable board.
-pub(super) fn for_recovery(highest: Revision) -> Revision {
+pub fn for_recovery(highest: Revision) -> Revision {
     raise(highest, unix_time_us())
 }
 

@@ -2,39 +2,33 @@
 
 use std::path::{Path, PathBuf};
 
-use solder_base::types::is_private;
+use solder_base::types::{is_private};
 use solder_cluster::board::{self, Options};
-use solder_cluster::startup::{
-    self, ClusterSummary, InheritedTokens, LostTokens, RestoreConfig, SnapshotOrigin,
-};
-use solder_raft_store::snapshot::{
-    self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract,
-};
-use solder_services::SERVICES_PREFIX;
+use solder_cluster::startup::{self, ClusterSummary, InheritedTokens, LostTokens, RestoreConfig, SnapshotOrigin};
+use solder_raft_store::snapshot::{self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract};
+use solder_services::{SERVICES_PREFIX};
+use solder_command::{CliError, CliResult, progress, ErrorCode};
 
-use crate::commands::cluster::board_part;
-use crate::commands::cluster::snapshot::reject_directory;
-use crate::support::data_dir;
-use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{CliError, CliResult, progress};
+use crate::{board_part, data_dir, rotation};
+use crate::etcd_snapshot::{EtcdSnapshot, HashCheck};
 
 /// A verified snapshot, with the parts that a restore decides on or reports.
-pub(crate) struct Backup {
-    pub(super) file: BackupFile,
-    pub(crate) contents: SnapshotExtract,
-    pub(crate) cluster: ClusterSummary,
+pub struct Backup {
+    pub file: BackupFile,
+    pub contents: SnapshotExtract,
+    pub cluster: ClusterSummary,
     /// Empty unless the backup was saved with `--full` or `--with-authority`.
-    pub(crate) tokens: InheritedTokens,
+    pub tokens: InheritedTokens,
 }
 
-pub(super) enum BackupFile {
+pub enum BackupFile {
     Solder { path: PathBuf, skip_hash_check: bool },
     Etcd(Box<EtcdSnapshot>),
 }
 
 impl Backup {
     /// Reads and verifies the whole file.
-    pub(crate) fn read(path: &Path, skip_hash_check: bool) -> CliResult<Backup> {
+    pub fn read(path: &Path, skip_hash_check: bool) -> CliResult<Backup> {
         reject_directory(path)?;
 
         // Tokens and invitations are under `/_solder/`, which `is_private` matches. The services
@@ -64,12 +58,12 @@ impl Backup {
 
     /// The names of all access tokens at the time of the backup. A snapshot without the CA omits
     /// the tokens themselves, but still lists their names.
-    pub(crate) fn token_names(&self) -> Vec<String> {
+    pub fn token_names(&self) -> Vec<String> {
         [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
     }
 
     /// The tokens that were valid or lost at the time of the backup.
-    pub(crate) fn unrevoked_tokens(&self) -> LostTokens {
+    pub fn unrevoked_tokens(&self) -> LostTokens {
         let mut tokens = self.cluster.lost_tokens();
         tokens.add(&self.tokens);
         tokens.add_names(&snapshot::omitted_tokens(&self.contents.members), self.cluster.id);
@@ -77,19 +71,19 @@ impl Backup {
     }
 
     /// Whether the backup lists this data directory's incarnation, which is its random ID.
-    pub(super) fn lists_board(&self, dir: &Path) -> bool {
+    pub fn lists_board(&self, dir: &Path) -> bool {
         data_dir::inspect(dir, board::incarnation)
             .is_some_and(|own| self.cluster.identity().contains(&own))
     }
 
     /// Whether the file is from `solder backup --full`.
-    pub(super) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         let BackupFile::Solder { path, .. } = &self.file else { return false };
         board_part::open_envelope(path).is_some()
     }
 
     /// Creates the data directory in `options`.
-    pub(crate) fn restore(
+    pub fn restore(
         &self,
         options: &Options,
         config: RestoreConfig<'_>,
@@ -117,3 +111,22 @@ fn read_error(error: SnapshotError) -> CliError {
     );
     CliError::from(error).map_message(|_| message)
 }
+
+/// Rejects a directory as the backup to read, and suggests files in it.
+pub fn reject_directory(path: &Path) -> CliResult {
+    if !path.is_dir() {
+        return Ok(());
+    }
+
+    let mut message = format!("{} is a directory. Pass a backup file", path.display());
+    let newest = rotation::newest_backups(path);
+    if !newest.is_empty() {
+        message += ". The newest backup of each board is:";
+    }
+    for file in newest {
+        message += &format!("\n  {}", file.display());
+    }
+    Err(CliError::other(message).with_code(ErrorCode::InvalidInput))
+}
+
+

@@ -1,0 +1,29 @@
+//! Backups, restores, recovery and the import of etcd's snapshots. This crate is internal.
+//!
+//! `solder-cli` parses the flags, asks the operator and prints the results.
+//!
+//! | job | modules |
+//! |---|---|
+//! | What a backup contains | `file`, `board_part`, `ca_copy`, `etcd_snapshot` |
+//! | Making a backup | `download`, `save`, `rotation` |
+//! | Asking the other boards | `survey` |
+//! | Starting a new cluster | `restore`, `recover`, `revision`, `tokens` |
+//! | Changing this board, and undoing that | `data_dir`, `service` |
+
+#[macro_use(errln)]
+extern crate solder_command;
+
+pub mod board_part;
+pub mod ca_copy;
+pub mod data_dir;
+pub mod download;
+pub mod etcd_snapshot;
+pub mod file;
+pub mod recover;
+pub mod restore;
+pub mod revision;
+pub mod rotation;
+pub mod save;
+pub mod service;
+pub mod survey;
+pub mod tokens;

@@ -1,0 +1,293 @@
+//! `solder restore`: restores this board from a snapshot, the *backup*. Solder must be installed as
+//! a service.
+//!
+//! 1. Verify the backup, while the service still runs.
+//! 2. Stop the service, and read the board's current data. It may know of credentials that were
+//!    revoked after the backup. `access` decides which users and access tokens to keep.
+//! 3. Build a new data directory, and swap it in. The old directory is kept.
+//! 4. Start the service, and wait until it serves. If any step fails, put the old directory back.
+//!
+//! The board starts a new cluster, which the other boards then join. With a static member list
+//! (`--initial-cluster`), each board is restored separately instead.
+//!
+//! Clients trust the cluster's certificate authority (CA), which a snapshot does not contain. To
+//! keep them working, the restore takes the CA from `FILE.authority` or from the current data.
+//!
+//! A full backup contains the CA and a `board_part`, whose files are installed in step 2.
+
+pub mod access;
+pub mod offline;
+
+use solder_base::types::{AuthState, Revision};
+use solder_cluster::startup::{InheritedTokens, Predecessor, RestoreConfig};
+use solder_config::{Settings, member_options};
+use async_signal::{Signals};
+use solder_base::system::{act_as_owner};
+use solder_cluster::{board};
+use solder_cluster::member::{CaBackup};
+use solder_raft_store::{snapshot};
+use solder_services::{saved_instance_ids};
+use solder_command::systemd::{Unit, poll};
+use solder_command::{CliError, CliResult, ErrorCode};
+
+use crate::tokens::{TokenPrompt};
+use crate::restore::access::{CurrentData, ChosenTokens, choose_auth, choose_tokens};
+use crate::file::{Backup};
+use crate::service::{Readiness, poll_serving};
+use crate::survey::{Survey, SurveyReport, original_board};
+use crate::board_part::{BoardPart, Installation};
+use crate::data_dir::{self, Replacement};
+use crate::{revision};
+
+/// Fails if the backup's board responds from another SD card.
+pub fn check_name_is_free(
+    part: &BoardPart,
+    settings: &Settings,
+    backup: &Backup,
+    ca: Option<&CaBackup>,
+) -> CliResult {
+    let name = &part.record.name;
+    if !original_board::is_running(part, settings, backup, ca) {
+        return Ok(());
+    }
+
+    Err(CliError::other(format!(
+        "{name} is still running, and two boards must not have one name. Switch {name} off first, \
+         or restore the backup there"
+    ))
+    .with_code(ErrorCode::AlreadyExists))
+}
+
+/// The operator's choices, which `solder restore --help` describes.
+pub struct RestoreOptions {
+pub auth_from_backup: bool, pub keep_history: bool, pub bump_revision: Option<i64>, pub prompt: TokenPrompt,
+}
+
+pub struct RestoreAttempt<'a> {
+    pub options: RestoreOptions,
+    pub unit: &'a Unit,
+    /// The settings from the backup, once its files are installed.
+    pub settings: Settings,
+    pub backup: &'a Backup,
+    /// The CA from a full backup or from `FILE.authority`.
+    pub saved_ca: Option<CaBackup>,
+    /// Set if this board gets the files of a full backup.
+    pub installation: Option<Installation<'a>>,
+    /// Set once the new data directory is in place. It can bring the old directory back.
+    pub replacement: Option<Replacement>,
+}
+
+
+/// Who can access the restored cluster.
+struct Credentials {
+    ca: Option<CaBackup>,
+    /// Clients still trust the board: it keeps the CA, or uses the operator's own certificate.
+    keeps_certificate: bool,
+    tokens: ChosenTokens,
+    auth: AuthState,
+}
+
+/// What the new data directory contains.
+struct NewData {
+    board_name: String,
+    keys: u64,
+    services: Vec<String>,
+}
+
+impl<'a> RestoreAttempt<'a> {
+
+    /// Stops the service, builds and swaps in the new data directory, and waits for the server.
+    /// Sets `self.replacement` as soon as there is something to roll back. `choice` names the
+    /// access tokens to keep, if the operator has chosen already.
+    pub fn run(&mut self, choice: Option<String>, stop: &mut Signals) -> CliResult<RestoredBoard<'a>> {
+        self.unit.stop()?;
+        if let Some(installation) = &mut self.installation {
+            self.settings = installation.write_files()?.settings()?;
+        }
+        let client = poll::client(&self.settings)?;
+
+        let (current, ca) = self.read_current_data();
+        let survey = Survey::take(&self.settings, self.backup, current.as_ref(), ca.as_ref());
+        let newest = survey.newest(current.as_ref());
+        let raised =
+            revision::for_restore(&self.settings, self.backup, &survey, self.options.bump_revision);
+        if raised.is_some() && self.options.keep_history {
+            revision::warn_of_compaction(&self.settings);
+        }
+        let credentials = self.choose_credentials(newest, ca, choice)?;
+        let NewData { board_name, keys, services } =
+            self.replace_data(newest, &credentials, raised)?;
+        if let Some(installation) = &self.installation {
+            installation.release()?;
+        }
+
+        let restart = self.unit.restart()?;
+        let poll = async || poll_serving(&client, self.is_alone()).await;
+        let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
+        let awaits_quorum = readiness == Readiness::AwaitingQuorum;
+
+        let Credentials { ca, keeps_certificate, tokens, auth } = credentials;
+        let backup = self.backup;
+        let has_unchosen_tokens = keeps_certificate
+            && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let is_date_unconfirmed =
+            raised.is_some() && self.is_alone() && revision::depends_on_unconfirmed_date(&survey);
+        let outcome = RestoreOutcome {
+            backup,
+            settings: self.settings.clone(),
+            replaced: survey.replaced(current),
+            name: board_name,
+            auth,
+            tokens: tokens.kept,
+            kept_ca: ca.is_some(),
+            services,
+        };
+        Ok(RestoredBoard {
+            outcome,
+            keys,
+            awaits_quorum,
+            has_unchosen_tokens,
+            is_date_unconfirmed,
+            survey: survey.report,
+        })
+    }
+
+    /// Whether the board starts a cluster alone, and not with others from a static member list.
+    fn is_alone(&self) -> bool {
+        self.settings.peers.initial_cluster.len() <= 1
+    }
+
+    /// Reads the data of the stopped server, and returns it with the CA of the backup's cluster.
+    /// Ignores errors, because damaged data is a common reason to restore.
+    fn read_current_data(&mut self) -> (Option<CurrentData>, Option<CaBackup>) {
+        let dir = &self.settings.data_dir;
+        let saved_ca = self.saved_ca.take();
+        let Ok(_owner) = act_as_owner(dir) else { return (None, saved_ca) };
+        let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
+
+        let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.backup.cluster.id)
+            .ok()
+            .map(|(ca, _)| ca);
+        let has_same_ca = match (&own_ca, &saved_ca) {
+            (Some(own), Some(saved)) => own.ca_fingerprint() == saved.ca_fingerprint(),
+            _ => false,
+        };
+        let relation = store.cluster.relation_to(&self.backup.cluster, has_same_ca);
+        let current = CurrentData { store, relation };
+
+        // Prefer the saved CA, and fall back to the board's if it is from the backup's cluster. The
+        // exception is a newer copy of the same CA. A copy can include a CA for HTTPS, which
+        // may have been replaced since the backup because an SD card was stolen.
+        let ca = if has_same_ca && current.is_newer() {
+            own_ca
+        } else {
+            saved_ca.or(own_ca.filter(|_| current.is_related()))
+        };
+        (Some(current), ca)
+    }
+
+    fn choose_credentials(
+        &self,
+        current: Option<&CurrentData>,
+        ca: Option<CaBackup>,
+        choice: Option<String>,
+    ) -> CliResult<Credentials> {
+        // The CA is only for a cluster that other boards join by invitation.
+        let uses_invitations = self.is_alone() && self.settings.peers.network.is_some();
+        let ca = if uses_invitations { ca } else { None };
+
+        let keeps_certificate = ca.is_some() || self.settings.clients.client_tls.is_some();
+        let tokens = choose_tokens(self.backup, current, choice, keeps_certificate, self.options.prompt)?;
+
+        let saved_auth = &self.backup.cluster.auth;
+        let auth = if self.options.auth_from_backup {
+            saved_auth.clone()
+        } else {
+            choose_auth(saved_auth, current)
+        };
+        Ok(Credentials { ca, keeps_certificate, tokens, auth })
+    }
+
+    /// Builds the new data directory and swaps it in.
+    fn replace_data(
+        &mut self,
+        current: Option<&CurrentData>,
+        credentials: &Credentials,
+        raised: Option<Revision>,
+    ) -> CliResult<NewData> {
+        let dir = &self.settings.data_dir;
+        let Credentials { ca, tokens, auth, .. } = credentials;
+        let saved = self.backup.contents.head.revision;
+        let config = RestoreConfig {
+            bump_revision: raised.map_or(0, |raised| raised.0.abs_diff(saved.0)),
+            mark_compacted: raised.is_some() && !self.options.keep_history,
+            revision_in_id: raised,
+            ca: ca.as_ref(),
+            inherited: Some(&tokens.kept),
+            undecided_tokens: &tokens.undecided,
+            lost_tokens: Some(&tokens.lost),
+            auth: Some(auth),
+            replaced: current.map(|current| (&current.store.cluster, current.relation)),
+            ..RestoreConfig::default()
+        };
+
+        let mut options = member_options(&self.settings);
+        // A name in the settings wins.
+        if self.settings.is_default_name {
+            if let Some(installation) = &self.installation {
+                options.name.clone_from(&installation.plan.part.record.name);
+                options.naming.host_name = None;
+            } else if let Some(current) = data_dir::inspect(dir, board::record::BoardName::read) {
+                options.name = current.name;
+            }
+        }
+
+        let mut keys = 0;
+        let replacement = data_dir::replace(dir, self.unit.require_owner(dir)?, |new| {
+            new.clone_into(&mut options.data_dir);
+            self.backup.restore(&options, config)?;
+            keys = snapshot::count_keys(new)?;
+            if let Some(installation) = &self.installation {
+                data_dir::copy_record(dir, new)?;
+                installation.write_record(new)?;
+            }
+            Ok(())
+        })?;
+        self.replacement = Some(replacement);
+
+        // The server runs no service from an unreadable file, so all need to be added again.
+        let services = saved_instance_ids(dir).unwrap_or_default();
+        Ok(NewData { board_name: options.name, keys, services })
+    }
+}
+
+/// A board that runs with the restored data.
+pub struct RestoredBoard<'a> {
+    pub outcome: RestoreOutcome<'a>,
+    pub keys: u64,
+    /// Other boards must be restored from the same snapshot before the cluster can serve.
+    pub awaits_quorum: bool,
+    /// The backup has tokens that were left out only because the operator made no choice.
+    pub has_unchosen_tokens: bool,
+    /// The new revision comes from a clock that may be wrong.
+    pub is_date_unconfirmed: bool,
+    pub survey: SurveyReport,
+}
+
+
+/// What a restore started from, and what it created.
+pub struct RestoreOutcome<'a> {
+    pub backup: &'a Backup,
+    pub settings: Settings,
+    /// `None` if the board had no readable data.
+    pub replaced: Option<CurrentData>,
+    /// The name of the restored board.
+    pub name: String,
+    pub auth: AuthState,
+    pub tokens: InheritedTokens,
+    pub kept_ca: bool,
+    /// The IDs of the service instances that the new data directory defines.
+    pub services: Vec<String>,
+}
+
+
