@@ -258,7 +258,7 @@ impl Api {
     pub fn new(member: Member, options: Options) -> Api {
         let shared = ApiState {
             passwords: PasswordChecker::new(options.auth.clone()),
-            wear: monitoring::WearMeter::new(options.wear, &member.maintenance().db_dir()),
+            wear: monitoring::WearMeter::new(options.wear, &member.maintenance().data_dir()),
             watch_limit: WatchLimit::new(options.watches_max),
             options,
             counters: CallCounters::default(),

@@ -20,6 +20,7 @@ use smol::channel::Sender;
 use solder_base::blocking::unblock;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
+use solder_cluster::board::record;
 use solder_cluster::member::Cluster;
 use solder_device_logic::controller::{
     Config, Controller, Dimming, Effect, Guards, LeftOnOutputs, ReportCheck, RestartCounts,
@@ -179,8 +180,8 @@ impl DeviceAgent {
                 // From now on, a crash can leave outputs on.
                 files.mark_running();
                 if has_outputs {
-                    // The first write repeats this, and reports its error.
-                    let _ = restart_counts::prepare(files.data_dir());
+                    // A full disk would not allow this later. The first write reports any error.
+                    let _ = record::create_dir(files.data_dir());
                 }
                 (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
             }
@@ -189,9 +190,6 @@ impl DeviceAgent {
             unblock(read_files).await;
         if !migration.has_read_store() {
             rows = rules.rows(cluster.incarnation(), guard_file.lines());
-            if guards.is_none() {
-                restore::assume_limits(&mut outputs, &settings, cluster.incarnation());
-            }
             restore::assume_earlier_runs(&mut outputs.newest, &settings, cluster.incarnation());
         }
 

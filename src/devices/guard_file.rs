@@ -10,29 +10,16 @@
 //! board's `record`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use solder_base::system::{if_exists, sync_directory, write_atomic};
-use solder_cluster::board::record;
+use solder_cluster::board::record::{CheckedFile, FileError, GUARDS};
 use solder_device_logic::controller::{Guard, Guards};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use super::program_file::argument_checksums;
 use super::rename::RenamePlan;
 use super::settings::DeviceSettings;
-
-#[derive(Debug, thiserror::Error)]
-pub enum GuardFileError {
-    #[error("cannot read {path}: {error}")]
-    Read { path: PathBuf, error: io::Error },
-    #[error("{path} is damaged: {error}")]
-    Damaged { path: PathBuf, error: serde_json::Error },
-    #[error("cannot write {path}: {error}")]
-    Write { path: PathBuf, error: io::Error },
-}
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
@@ -49,7 +36,7 @@ type Entries = BTreeMap<String, Entry>;
 /// Reads and writes the file. All methods block.
 #[derive(Clone)]
 pub struct GuardFile {
-    data_dir: PathBuf,
+    file: CheckedFile,
     /// The line of each configured device. For a program, it includes a checksum of the arguments.
     lines: BTreeMap<String, String>,
 }
@@ -66,7 +53,7 @@ impl GuardFile {
             lines.insert(name.clone(), line);
         }
 
-        GuardFile { data_dir: data_dir.to_owned(), lines }
+        GuardFile { file: GUARDS.file(data_dir), lines }
     }
 
     pub(super) fn lines(&self) -> &BTreeMap<String, String> {
@@ -74,14 +61,13 @@ impl GuardFile {
     }
 
     /// Reads the guards under the names that they were saved with.
-    pub fn read(data_dir: &Path) -> Result<Guards, GuardFileError> {
-        let file = GuardFile { data_dir: data_dir.to_owned(), lines: BTreeMap::new() };
-        Ok(guards_of(&file.read_entries()?))
+    pub fn read(data_dir: &Path) -> Result<Guards, FileError> {
+Ok(guards_of(&GUARDS.file(data_dir).load()?.unwrap_or_default()))
     }
 
     /// Returns the outputs that may have a limit or an override. Without the store, it is unknown
     /// whether a guard follows its name or its line after a rename, so both count.
-    pub(super) fn guarded_outputs(&self) -> Result<BTreeSet<String>, GuardFileError> {
+    pub(super) fn guarded_outputs(&self) -> Result<BTreeSet<String>, FileError> {
         let mut guarded = BTreeSet::new();
         for (name, Entry { line, guard }) in self.read_entries()? {
             if guard.limit.is_none() && guard.off.is_none() {
@@ -100,7 +86,7 @@ impl GuardFile {
     }
 
     /// Reads the guards when `board` starts, and applies the renames in `plan` to them.
-    pub(super) fn restore(&self, board: &str, plan: &RenamePlan) -> Result<Guards, GuardFileError> {
+    pub(super) fn restore(&self, board: &str, plan: &RenamePlan) -> Result<Guards, FileError> {
         let entries = self.read_entries()?;
         let stored = guards_of(&entries);
 
@@ -119,24 +105,20 @@ impl GuardFile {
     }
 
     /// Returns once the guards are durable.
-    pub(super) fn write(&self, guards: Guards) -> Result<(), GuardFileError> {
-        let result = if guards.is_empty() { self.delete() } else { self.replace(guards) };
-        result.map_err(|error| GuardFileError::Write { path: self.path(), error })
-    }
+    pub(super) fn write(&self, guards: Guards) -> Result<(), FileError> {
+if guards.is_empty() { return self.file.remove(); }
 
-    fn path(&self) -> PathBuf {
-        self.data_dir.join(record::DIR).join(record::GUARDS_FILE)
-    }
+let mut entries = Entries::new();
+for (name, guard) in guards {
+let line = self.lines.get(&name).cloned();
+entries.insert(name, Entry { line, guard });
+}
+self.file.store(&entries)
+}
 
-    fn read_entries(&self) -> Result<Entries, GuardFileError> {
-        let path = self.path();
-        match if_exists(fs::read(&path)) {
-            Ok(Some(json)) => serde_json::from_slice(&json)
-                .map_err(|error| GuardFileError::Damaged { path, error }),
-            Ok(None) => Ok(Entries::new()),
-            Err(error) => Err(GuardFileError::Read { path, error }),
-        }
-    }
+fn read_entries(&self) -> Result<Entries, FileError> {
+Ok(self.file.load()?.unwrap_or_default())
+}
 
     /// Puts each guard under the current name of its output. `renamed` maps old names to new names.
     fn rename_outputs(&self, entries: Entries, renamed: &BTreeMap<String, String>) -> Guards {
@@ -165,24 +147,6 @@ impl GuardFile {
         let mut users = self.lines.iter().filter(|(_, other)| *other == line);
         let (successor, _) = users.next()?;
         users.next().is_none().then_some(successor)
-    }
-
-    fn replace(&self, guards: Guards) -> io::Result<()> {
-        let mut entries = Entries::new();
-        for (name, guard) in guards {
-            let line = self.lines.get(&name).cloned();
-            entries.insert(name, Entry { line, guard });
-        }
-
-        record::create_dir(&self.data_dir)?;
-        write_atomic(&self.path(), &serde_json::to_string(&entries)?)
-    }
-
-    fn delete(&self) -> io::Result<()> {
-        match if_exists(fs::remove_file(self.path()))? {
-            Some(()) => sync_directory(&self.data_dir.join(record::DIR)),
-            None => Ok(()),
-        }
     }
 }
 

@@ -3,49 +3,51 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::io;
 
 use solder_base::system::{act_as_owner, create_private, sync_directory};
-use solder_cluster::board::record;
+use solder_cluster::board::record::{self, CheckedFile, Kind};
 
 /// One fact, which is true if its file exists. All methods block.
 pub struct Marker {
     data_dir: PathBuf,
-    name: String,
+file: CheckedFile,
 }
 
 impl Marker {
+fn new(kind: Kind, data_dir: &Path, output: &str) -> Marker {
+// Root also clears markers, with names from a state file of the service's user.
+let file = kind.device_file(data_dir, &output.replace('/', "%"));
+Marker { data_dir: data_dir.to_owned(), file }
+}
+
     /// The cluster has rejected this board, for example because the board was removed.
     pub fn rejected(data_dir: &Path) -> Marker {
-        Marker { data_dir: data_dir.to_owned(), name: "rejected".to_owned() }
+        Marker { data_dir: data_dir.to_owned(), file: record::REJECTED.file(data_dir) }
     }
 
     /// When this output was last on, a deadline or an automation was going to switch it off. The
     /// marker stays while the output is off, so a thermostat writes it only once.
     pub(super) fn timed(data_dir: &Path, output: &str) -> Marker {
-        Marker { data_dir: data_dir.to_owned(), name: format!("{output}{}", record::TIMED_SUFFIX) }
+Marker::new(record::TIMED, data_dir, output)
     }
 
     /// This output's program may have switched it on, and has not confirmed "off" since.
     pub fn left_on(data_dir: &Path, output: &str) -> Marker {
-        Marker {
-            data_dir: data_dir.to_owned(),
-            name: format!("{output}{}", record::LEFT_ON_SUFFIX),
-        }
+Marker::new(record::LEFT_ON, data_dir, output)
     }
 
     /// Returns the outputs that have the marker `left_on`.
     pub(super) fn all_left_on(data_dir: &Path) -> BTreeSet<String> {
-        let files = record::file_names(data_dir).unwrap_or_else(|error| {
+        let outputs = record::LEFT_ON.devices(data_dir).unwrap_or_else(|error| {
             log::warn!("cannot read which outputs were left on: {error}");
             Vec::new()
         });
-        let outputs = files.iter().filter_map(|file| file.strip_suffix(record::LEFT_ON_SUFFIX));
-        outputs.map(str::to_owned).collect()
+outputs.into_iter().collect()
     }
 
     pub fn path(&self) -> PathBuf {
-        self.data_dir.join(record::DIR).join(&self.name)
+        self.file.path().to_owned()
     }
 
     pub fn is_set(&self) -> bool {
@@ -59,22 +61,12 @@ impl Marker {
             return Ok(());
         }
         if !is_set {
-            return self.delete();
+            let _owner = act_as_owner(&self.data_dir)?;
+return Ok(self.file.remove()?);
         }
 
         let dir = record::create_dir(&self.data_dir)?;
         create_private(&self.path())?.sync_all()?;
         sync_directory(&dir)
-    }
-
-    /// Root also does this, with the name of an output from a state file of the service's user.
-    fn delete(&self) -> io::Result<()> {
-        if self.name.contains('/') {
-            return Err(io::ErrorKind::InvalidInput.into());
-        }
-
-        let _owner = act_as_owner(&self.data_dir)?;
-        fs::remove_file(self.path())?;
-        sync_directory(&self.data_dir.join(record::DIR))
     }
 }

@@ -8,11 +8,9 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::path::Path;
 
-use solder_base::system::write_atomic;
 use solder_base::tls::sha256;
 use solder_cluster::board::record;
 
@@ -41,8 +39,7 @@ pub(super) fn argument_checksums(devices: &BTreeMap<String, DeviceConfig>) -> Ch
 
 /// A missing or damaged file counts as empty.
 pub(super) fn read(data_dir: &Path) -> Checksums {
-    let json = fs::read(data_dir.join(record::DIR).join(record::PROGRAMS_FILE)).unwrap_or_default();
-    serde_json::from_slice(&json).unwrap_or_default()
+record::PROGRAMS.file(data_dir).load_if_intact().unwrap_or_default()
 }
 
 /// Replaces the file, unless it is up to date.
@@ -50,7 +47,5 @@ pub(super) fn update(data_dir: &Path, checksums: &Checksums) -> io::Result<()> {
     if read(data_dir) == *checksums {
         return Ok(());
     }
-
-    let dir = record::create_dir(data_dir)?;
-    write_atomic(&dir.join(record::PROGRAMS_FILE), &serde_json::to_string(checksums)?)
+Ok(record::PROGRAMS.file(data_dir).store(checksums)?)
 }

@@ -17,8 +17,6 @@ use solder_cluster::board::record;
 use solder_cluster::clock::uptime;
 use solder_device_logic::controller::{RestartCounts, Restarts};
 
-const SUFFIX: &str = ".restarts";
-
 pub(super) fn read(data_dir: &Path) -> io::Result<RestartCounts> {
     let in_memory = memory_dir(data_dir).filter(|dir| dir.exists());
     read_files(in_memory.as_deref().unwrap_or(data_dir))
@@ -47,24 +45,15 @@ fn memory_dir(data_dir: &Path) -> Option<PathBuf> {
 
 fn read_files(data_dir: &Path) -> io::Result<RestartCounts> {
     let mut counts = RestartCounts::new();
-    for file in record::file_names(data_dir)? {
-        let Some(output) = file.strip_suffix(SUFFIX) else { continue };
-        let length = path(data_dir, output).metadata()?.len();
-        counts.insert(output.to_owned(), u32::try_from(length).unwrap_or(u32::MAX));
+for output in record::RESTARTS.devices(data_dir)? {
+        let length = path(data_dir, &output).metadata()?.len();
+        counts.insert(output, u32::try_from(length).unwrap_or(u32::MAX));
     }
     Ok(counts)
 }
 
-/// Creates the directory of the files in advance, because a full disk would not allow that.
-pub(super) fn prepare(data_dir: &Path) -> io::Result<()> {
-    if !data_dir.join(record::DIR).exists() {
-        record::create_dir(data_dir)?;
-    }
-    Ok(())
-}
-
 fn write_files(data_dir: &Path, counts: &RestartCounts) -> io::Result<()> {
-    prepare(data_dir)?;
+let dir = record::create_dir(data_dir)?;
     let stored = read_files(data_dir)?;
     for output in stored.keys().filter(|output| !counts.contains_key(*output)) {
         fs::remove_file(path(data_dir, output))?;
@@ -85,9 +74,9 @@ fn write_files(data_dir: &Path, counts: &RestartCounts) -> io::Result<()> {
     for file in changed {
         file.sync_all()?;
     }
-    sync_directory(&data_dir.join(record::DIR))
+    sync_directory(&dir)
 }
 
 fn path(data_dir: &Path, output: &str) -> PathBuf {
-    data_dir.join(record::DIR).join(format!("{output}{SUFFIX}"))
+    record::RESTARTS.device_file(data_dir, output).path().to_owned()
 }

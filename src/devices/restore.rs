@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use solder_base::types::scaled_timeout;
+use solder_cluster::board::record::RULES;
 use solder_device_logic::controller::{FIRST_HOLD, Guards, Restarts, SavedOutputs, SavedState};
 
 use super::guard_file::GuardFile;
@@ -30,14 +31,13 @@ pub(super) fn read(
 ) -> Restored {
     let mut outputs = files.read(&plan.names);
     let restarts = read_restarts(files.data_dir(), outputs.has_rebooted);
-    let rules = RuleCopy::read(files.data_dir()).unwrap_or_default();
+    let rules = RULES.file(files.data_dir()).load_if_intact().unwrap_or_default();
 
     let guards = match guard_file.restore(board, plan) {
         Ok(guards) => guards,
         Err(error) => {
             log::warn!(
-                "{error}. Outputs that may have a limit stay off until this board reaches its \
-                 cluster"
+                "{error}. Outputs stay off until this board reaches its cluster"
             );
             return Restored { outputs, guards: None, restarts, rules };
         }
@@ -68,29 +68,11 @@ pub(super) fn assume_earlier_runs(
     settings: &DeviceSettings,
     incarnation: u64,
 ) {
+let incarnation = format!("{incarnation:x}");
+let unknown = SavedState { version: 1, incarnation, ..SavedState::default() };
     for (name, device) in &settings.devices {
         if device.rules.rest.is_some() {
-            outputs.entry(name.clone()).or_insert_with(|| unknown_state(incarnation));
+            outputs.entry(name.clone()).or_insert_with(|| unknown.clone());
         }
     }
-}
-
-/// Without the store and the guards, any output may have a limit, unless its state since the last
-/// boot shows otherwise. The controller keeps an output with a lost limit off.
-pub(super) fn assume_limits(
-    outputs: &mut RestoredOutputs,
-    settings: &DeviceSettings,
-    incarnation: u64,
-) {
-    for (name, device) in &settings.devices {
-        let is_known = !outputs.has_rebooted && outputs.newest.contains_key(name);
-        if device.is_output() && !is_known {
-            let saved = outputs.newest.entry(name.clone());
-            saved.or_insert_with(|| unknown_state(incarnation)).limited = true;
-        }
-    }
-}
-
-fn unknown_state(incarnation: u64) -> SavedState {
-    SavedState { version: 1, incarnation: format!("{incarnation:x}"), ..SavedState::default() }
 }

@@ -2,28 +2,21 @@
 //! read its store when it starts runs these rules until it reaches the cluster.
 //!
 //! ```text
-//!   2915743041
 //!   {"incarnation":7,"lines":{"lamp":"GPIO17"},"rules":{"devices/hall/lamp/combine":[12,"any"]}}
 //! ```
 //!
-//! The first line is a checksum of the second. The file exists only while there are rules.
+//! The file exists only while there are rules.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
-use solder_base::system::{if_exists, write_atomic};
-use solder_base::tls::sha256;
 use solder_base::types::{Bytes, KeyRev, LeaseId};
-use solder_cluster::board::record;
+use solder_cluster::board::record::{FileError, RULES};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use super::agent::DeviceAgent;
-
-const FILE: &str = "rules.json";
 
 /// The line of each configured device, by name.
 type Lines = BTreeMap<String, String>;
@@ -46,16 +39,6 @@ impl RuleCopy {
             return RuleCopy::default();
         }
         RuleCopy { incarnation, lines: lines.clone(), rules }
-    }
-
-    /// Returns `None` if the file is missing or damaged. Blocks.
-    pub(super) fn read(data_dir: &Path) -> Option<RuleCopy> {
-        let text = fs::read_to_string(path(data_dir)).ok()?;
-        let (stored_checksum, json) = text.split_once('\n')?;
-        if stored_checksum.parse() != Ok(checksum(json)) {
-            return None;
-        }
-        serde_json::from_str(json).ok()
     }
 
     /// Returns the rules, unless they are for another data directory or for other hardware.
@@ -81,24 +64,11 @@ impl RuleCopy {
     }
 
     /// Deletes the old copy first, so that a full disk cannot leave outdated rules behind.
-    fn write(&self, data_dir: &Path) -> io::Result<()> {
-        if_exists(fs::remove_file(path(data_dir)))?;
-        if self.rules.is_empty() {
-            return Ok(());
-        }
-
-        let json = serde_json::to_string(self)?;
-        record::create_dir(data_dir)?;
-        write_atomic(&path(data_dir), &format!("{}\n{json}", checksum(&json)))
-    }
+fn write(&self, data_dir: &Path) -> Result<(), FileError> {
+let file = RULES.file(data_dir);
+file.remove()?;
+if self.rules.is_empty() { Ok(()) } else { file.store(self) }
 }
-
-fn path(data_dir: &Path) -> PathBuf {
-    data_dir.join(record::DIR).join(FILE)
-}
-
-fn checksum(json: &str) -> u32 {
-    u32::from_be_bytes(*sha256(json.as_bytes()).first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
 /// Tells whether one of these changed keys belongs in the copy of `board`.

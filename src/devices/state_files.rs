@@ -5,57 +5,37 @@
 //! the cluster lacks, or a set point:
 //!
 //! ```toml
-//! format = 1
 //! [outputs.lamp]
 //! millionths = 1000000    # on
 //! seen = 17               # the revision of the last command that has a result
 //! version = 4             # increases with each change
 //! ```
 //!
-//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if
-//! there is one, and otherwise in the data directory. It is overwritten in place and never synced,
-//! so it is valid only until the machine reboots.
+//! `devices.live` has a checksum, and one line of JSON with all outputs. It is in systemd's
+//! `RUNTIME_DIRECTORY` if there is one, and otherwise in the data directory. It is overwritten in
+//! place and never synced, so it is valid only until the machine reboots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
-use solder_base::system::write_atomic;
-use solder_cluster::board::file::{self, FileError};
+use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
 use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs};
 
 use super::markers::Marker;
 
-const DURABLE_FILE: &str = "devices.toml";
-const FORMAT_VERSION: u32 = 1;
 const LIVE_FILE: &str = "devices.live";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
-/// A failure to read or write `devices.toml`.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum StateFileError {
-    #[error(transparent)]
-    Read(#[from] FileError),
-    /// `message` comes from the TOML parser.
-    #[error("{path} is damaged: {message}")]
-    Damaged { path: PathBuf, message: String },
-    #[error("{path} was written by a newer version of Solder")]
-    NewerFormat { path: PathBuf },
-    #[error("cannot write {path}: {error}")]
-    Write { path: PathBuf, error: io::Error },
-}
-
 /// The content of `devices.toml`.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct DurableFile {
-    format: u32,
-    #[serde(default)]
     outputs: SavedOutputs,
 }
 
@@ -76,8 +56,9 @@ pub(super) struct LiveFile {
 }
 
 impl LiveFile {
-    fn to_line(&self) -> String {
-        serde_json::to_string(self).expect("strings and numbers always serialize") + "\n"
+    fn encode(&self) -> String {
+        let json = serde_json::to_string(self).expect("strings and numbers always serialize");
+with_checksum(&(json + "\n"))
     }
 }
 
@@ -125,10 +106,7 @@ impl StateFiles {
 
     /// Reads both files. `renamed` maps the old names of outputs to their current names.
     pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> RestoredOutputs {
-        let durable = self.read_durable().unwrap_or_else(|error| {
-            log::warn!("{error}. Outputs start with the state stored in the cluster");
-            SavedOutputs::new()
-        });
+let DurableFile { outputs: durable } = OUTPUTS.file(&self.data_dir).load_if_intact().unwrap_or_default();
         let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
         let has_rebooted = live.outputs.is_empty();
 
@@ -147,26 +125,12 @@ impl StateFiles {
         }
     }
 
-    fn read_durable(&self) -> Result<SavedOutputs, StateFileError> {
-        let path = self.data_dir.join(DURABLE_FILE);
-        let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else {
-            return Ok(SavedOutputs::new());
-        };
-
-        let durable: DurableFile = toml::from_str(&text).map_err(|error| {
-            StateFileError::Damaged { path: path.clone(), message: error.message().to_owned() }
-        })?;
-        if durable.format != FORMAT_VERSION {
-            return Err(StateFileError::NewerFormat { path });
-        }
-        Ok(durable.outputs)
-    }
-
     /// Reads `devices.live`. `None`: it is missing, damaged, or from before the last reboot.
     pub(super) fn read_live(&self) -> Option<LiveFile> {
-        let text = fs::read_to_string(&self.live_path).ok()?;
-        let first_line = text.lines().next()?;
-        let live: LiveFile = serde_json::from_str(first_line).ok()?;
+let bytes = fs::read(&self.live_path).ok()?;
+let lines: Vec<_> = bytes.split_inclusive(|&byte| byte == b'\n').take(2).collect();
+let json = CheckedFile::at(self.live_path.clone()).decode(&lines.concat()).ok()?;
+let live: LiveFile = serde_json::from_str(&json).ok()?;
 
         if live.boot.is_empty() || live.boot != self.boot {
             return None;
@@ -181,15 +145,15 @@ impl StateFiles {
         all: SavedOutputs,
         durable: Option<SavedOutputs>,
         left_on: &LeftOnOutputs,
-    ) -> Result<(), StateFileError> {
+    ) -> Result<(), FileError> {
         let live = LiveFile { outputs: all, ..self.empty_live() };
         self.write_live(&live, !live.outputs.is_empty());
         self.mark_left_on(left_on);
         self.mark_timed_outputs(&live.outputs);
 
         let Some(outputs) = durable else { return Ok(()) };
-        let path = self.data_dir.join(DURABLE_FILE);
-        write_durable(&path, outputs).map_err(|error| StateFileError::Write { path, error })
+let file = OUTPUTS.file(&self.data_dir);
+if outputs.is_empty() { file.remove() } else { file.store(&DurableFile { outputs }) }
     }
 
     /// Records that a server controls the outputs, so that they are not safe if it crashes.
@@ -201,13 +165,13 @@ impl StateFiles {
 
     /// Creates `devices.live` unless it exists, before a reload adds the first output.
     pub(super) fn create_live(&self) {
-        // Appending cannot overwrite the first line of a concurrent `write`.
+        // Appending cannot overwrite the lines of a concurrent `write`.
         let file =
             OpenOptions::new().append(true).create_new(true).mode(0o600).open(&self.live_path);
 
         // If this fails, so does the next `write`, which logs the error.
         if let Ok(mut file) = file {
-            let _ = file.write_all(self.empty_live().to_line().as_bytes());
+            let _ = file.write_all(self.empty_live().encode().as_bytes());
         }
     }
 
@@ -265,9 +229,9 @@ impl StateFiles {
 
     /// Writes `devices.live`. Creates the file only if it `is_needed`.
     fn write_live(&self, live: &LiveFile, is_needed: bool) {
-        let line = live.to_line();
+        let text = live.encode();
 
-        // Truncating or renaming would make ext4 flush the file. Bytes after the first line are
+        // Truncating or renaming would make ext4 flush the file. Bytes after the second line are
         // ignored.
         let file = OpenOptions::new()
             .write(true)
@@ -275,7 +239,7 @@ impl StateFiles {
             .truncate(false)
             .mode(0o600)
             .open(&self.live_path);
-        let result = file.and_then(|mut file| file.write_all(line.as_bytes()));
+        let result = file.and_then(|mut file| file.write_all(text.as_bytes()));
 
         if is_needed && let Err(error) = result {
             static LOGGED: Once = Once::new();
@@ -288,20 +252,6 @@ impl StateFiles {
             let _ = fs::remove_file(&self.live_path);
         }
     }
-}
-
-/// Replaces `devices.toml`, or deletes it if there are no outputs.
-fn write_durable(path: &Path, outputs: SavedOutputs) -> io::Result<()> {
-    if outputs.is_empty() {
-        if path.exists() {
-            fs::remove_file(path)?;
-        }
-        return Ok(());
-    }
-
-    let file = DurableFile { format: FORMAT_VERSION, outputs };
-    let text = toml::to_string(&file).map_err(io::Error::other)?;
-    write_atomic(path, &text)
 }
 
 /// The state of a renamed device replaces what a removed device has left under the new name.
@@ -326,12 +276,6 @@ mod tests {
         [("lamp".to_owned(), state)].into()
     }
 
-    fn read_durable_text(text: &str) -> Result<SavedOutputs, StateFileError> {
-        let dir = tempfile::TempDir::new().expect("a temporary directory");
-        fs::write(dir.path().join(DURABLE_FILE), text).expect("free space");
-        StateFiles::new(dir.path(), "a").read_durable()
-    }
-
     #[test]
     fn reads_the_newest_valid_state() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
@@ -352,26 +296,19 @@ mod tests {
         assert_eq!(other_member.read(&no_renames).newest, lamp(3));
 
         files.write(lamp(4), Some(SavedOutputs::new()), &LeftOnOutputs::new()).expect("free space");
-        assert!(!dir.path().join(DURABLE_FILE).exists());
+        assert!(!OUTPUTS.file(dir.path()).path().exists());
     }
 
     #[test]
     fn reads_the_file_of_an_older_version() {
         let text = "format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n";
 
-        let outputs = read_durable_text(text).expect("format 1");
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+fs::write(dir.path().join("devices.toml"), text).expect("free space");
+
+let outputs = StateFiles::new(dir.path(), "a").read(&BTreeMap::new()).durable;
 
         let expected = SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() };
         assert_eq!(outputs["lamp"], expected);
-    }
-
-    #[test]
-    fn errors_name_the_file() {
-        for (text, expected) in
-            [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
-        {
-            let error = read_durable_text(text).unwrap_err().to_string();
-            assert!(error.contains(DURABLE_FILE) && error.contains(expected), "{text}");
-        }
     }
 }

@@ -9,12 +9,11 @@
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
+use std::io;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
-use solder_base::system::{sync_directory, write_atomic};
 use solder_base::types::{ClusterId, Error, KeyRange, NodeId};
 use solder_cluster::board::{self, record};
 use solder_cluster::member::Cluster;
@@ -24,7 +23,6 @@ use solder_raft_store::store::RevRecord;
 
 use crate::drain::{DRAINS_PREFIX, DrainTable, DrainTarget};
 
-const FILE: &str = "drains.json";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The drains that a member had.
@@ -78,12 +76,11 @@ impl RestoredDrains {
     }
 
     pub fn save(&self, data_dir: &Path) -> io::Result<()> {
-        write_atomic(&record::create_dir(data_dir)?.join(FILE), &serde_json::to_string(self)?)
+Ok(record::DRAINS.file(data_dir).store(self)?)
     }
 
     pub(crate) fn read(data_dir: &Path) -> Option<RestoredDrains> {
-        let json = fs::read(data_dir.join(record::DIR).join(FILE)).ok()?;
-        serde_json::from_slice(&json).inspect_err(|error| log::warn!("{FILE}: {error}")).ok()
+record::DRAINS.file(data_dir).load_if_intact()
     }
 
     /// Stores the drains for this member, and retries until that succeeds.
@@ -94,10 +91,8 @@ impl RestoredDrains {
             Timer::after(RETRY_DELAY).await;
         }
 
-        let dir = data_dir.join(record::DIR);
-        let remove = move || fs::remove_file(dir.join(FILE)).and_then(|()| sync_directory(&dir));
-        if let Err(error) = unblock(remove).await {
-            log::warn!("cannot delete {FILE}: {error}. Its drains return at the next start");
+        if let Err(error) = unblock(move || record::DRAINS.file(&data_dir).remove()).await {
+            log::warn!("{error}. Its drains return at the next start");
         }
     }
 

@@ -15,7 +15,7 @@
 //! On Linux 6.18, ext4 counts 2 MB for a 4 KB block.
 //!
 //! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and
-//! then jumps. It saves its counts in `db/wear.json` every hour, so that a board that restarts
+//! then jumps. It saves its counts in `past/wear.json` every hour, so that a board that restarts
 //! daily also gets a forecast:
 //!
 //! ```text
@@ -32,13 +32,11 @@ use async_io::Timer;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
-use solder_base::system::write_atomic;
+use solder_cluster::board::record::{CheckedFile, WEAR};
 use solder_client::rpc;
 use solder_client::rpc::conditions::CARD_WEAR;
 
 use crate::Api;
-
-const FILE_NAME: &str = "wear.json";
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -131,7 +129,7 @@ impl Period {
 /// Turns samples into a write rate, and decides when to warn.
 pub(crate) struct WearMeter {
     options: Options,
-    file: PathBuf,
+    file: CheckedFile,
     last_sample: Cell<Option<WriteSample>>,
     /// One period per day, oldest first. The last period is still growing.
     days: RefCell<Vec<Period>>,
@@ -139,16 +137,16 @@ pub(crate) struct WearMeter {
 }
 
 impl WearMeter {
-    /// Continues the measurement that was saved in `dir`, unless it is missing or damaged.
-    pub(crate) fn new(options: Options, dir: &Path) -> WearMeter {
-        let file = dir.join(FILE_NAME);
-        let saved = fs::read_to_string(&file).unwrap_or_default();
+    /// Continues the measurement that was saved in `data_dir`, unless it is missing or damaged.
+    pub(crate) fn new(options: Options, data_dir: &Path) -> WearMeter {
+let file = WEAR.file(data_dir);
+let days = file.load_if_intact().unwrap_or_default();
 
         WearMeter {
             options,
             file,
             last_sample: Cell::new((options.sample)()),
-            days: RefCell::new(serde_json::from_str(&saved).unwrap_or_default()),
+            days: RefCell::new(days),
             is_warning: Cell::new(false),
         }
     }
@@ -188,11 +186,11 @@ impl WearMeter {
             return;
         }
 
-        let json = serde_json::to_string(&*self.days.borrow()).expect("only numbers");
+let days = self.days.borrow().clone();
         let file = self.file.clone();
-        if let Err(error) = unblock(move || write_atomic(&file, &json)).await {
+        if let Err(error) = unblock(move || file.store(&days)).await {
             // A full or failing disk has its own condition.
-            log::debug!("cannot write {}: {error}", self.file.display());
+            log::debug!("{error}");
         }
     }
 
@@ -454,7 +452,7 @@ mod tests {
         smol::block_on(meter.save());
         assert_eq!(pass_day(&restart(), 2 * GB), 5 * GB);
 
-        fs::write(dir.path().join(FILE_NAME), "[{").expect("free space");
+        fs::write(WEAR.file(dir.path()).path(), "[{").expect("free space");
         assert_eq!(pass_day(&restart(), 2 * GB), 2 * GB);
     }
 

@@ -23,27 +23,23 @@
 //! token expired deletes it. That needs a quorum, so the board first records the token on its disk:
 //!
 //! ```text
-//!   data-dir/tls/expired-tokens     the SHA-256 of one secret per line, in hexadecimal
+//!   data-dir/past/expired-tokens     a list with the SHA-256 of each secret, in hexadecimal
 //! ```
 
-use std::fs::{self, DirBuilder};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use async_io::Timer;
 use solder_base::blocking::unblock;
 use solder_base::signal::within;
-use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::{CompareValue, Error, from_hex, hex, scaled_timeout};
 
 use super::Access;
 use super::token_cache::{CachedToken, is_client_token};
 use super::tokens::{delete_token_ops, token_key};
+use crate::board::record::EXPIRED;
 use crate::clock;
 use crate::engine::internal_keys::{compare, put};
-
-const EXPIRED_FILE: &str = "expired-tokens";
 
 /// How often to check whether the clock has been confirmed, and to retry a failed write.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -55,8 +51,13 @@ impl Access {
     /// Background task that stores missing expiry dates, and deletes expired access tokens.
     pub(super) async fn expire_tokens(&self) {
         // These two steps block, so that they finish before the first request is served.
-        self.load_expired();
-        clock::confirm_locally();
+clock::confirm_locally();
+match EXPIRED.file(&self.engine.options().data_dir).load::<Vec<String>>() {
+Ok(saved) => {
+self.mark_expired(saved.iter().flatten().filter_map(|hash| from_hex(hash)).collect());
+}
+Err(_) => self.suspend_expiring_tokens().await,
+}
 
         loop {
             self.waiters.wait_until(|| self.has_expiring_tokens()).await;
@@ -110,16 +111,16 @@ impl Access {
         has_changed
     }
 
-    fn load_expired(&self) {
-        let path = self.engine.tls_dir().join(EXPIRED_FILE);
-        match if_exists(fs::read_to_string(&path)) {
-            Ok(text) => {
-                let hashes = text.unwrap_or_default().lines().filter_map(from_hex).collect();
-                self.mark_expired(hashes);
-            }
-            Err(error) => log::warn!("cannot read {}: {error}", path.display()),
-        }
-    }
+/// Without the list, any token with a lifetime may have expired. Only the cluster can tell.
+async fn suspend_expiring_tokens(&self) {
+self.cache.borrow_mut().has_lost_expiries = true;
+while self.engine.read_barrier().await.is_err() {
+Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
+}
+
+self.cache.borrow_mut().has_lost_expiries = false;
+self.save_expired().await;
+}
 
     /// Makes the expiry of tokens final on this board, whatever its clock shows later.
     async fn record_expired(&self) {
@@ -129,18 +130,15 @@ impl Access {
             .filter(|(_, token)| token.is_expired())
             .map(|(_, token)| token.access.hash)
             .collect();
-        let has_changed = self.mark_expired(hashes);
-        if !has_changed {
-            return;
-        }
+if self.mark_expired(hashes) {
+self.save_expired().await;
+}
+}
 
-        let text: String = self.cache.borrow().expired().map(|hash| hex(hash) + "\n").collect();
-        let dir = self.engine.tls_dir();
-        let saved = unblock(move || {
-            DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-            write_atomic(&dir.join(EXPIRED_FILE), &text)
-        });
-        if let Err(error) = saved.await {
+async fn save_expired(&self) {
+let hashes: Vec<String> = self.cache.borrow().expired().map(hex).collect();
+let file = EXPIRED.file(&self.engine.options().data_dir);
+if let Err(error) = unblock(move || file.store(&hashes)).await {
             log::warn!("cannot save the list of expired access tokens: {error}");
         }
     }

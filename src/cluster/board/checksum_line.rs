@@ -1,5 +1,4 @@
-//! A first line that protects a small TOML file. It detects any damage, and corrects one flipped
-//! bit.
+//! A first line that protects a small file. It detects any damage, and corrects one flipped bit.
 //!
 //! ```text
 //!   # checksum: 5be0cd19137e2179-000004d2
@@ -28,11 +27,12 @@ pub(crate) enum Integrity {
     Damaged,
 }
 
-pub(super) fn prepend(body: &str) -> String {
+/// Returns the content of a file with this body.
+pub fn prepend(body: &str) -> String {
     line_for(body.as_bytes()) + body
 }
 
-/// Returns the TOML in `file`, corrected if possible.
+/// Returns the body of `file`, corrected if possible.
 pub(super) fn verify(file: &[u8]) -> (Vec<u8>, Integrity) {
     if let Some((line, body)) = file.split_at_checked(LINE_BYTES) {
         let expected = line_for(body);

@@ -6,8 +6,8 @@
 //!     member.toml    format, ids, name, incarnation, recent starts; written before any data
 //!     wal/  db/      see `wal` and `store`
 //!     devices.toml   commands for local devices that the cluster does not have yet: see `devices`
-//!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
-//!     services.toml  with parts of past/, what the board keeps in any cluster: see `record`
+//!     devices.live   the outputs' state since this boot: see `devices`
+//!     services.toml  and past/: what the board keeps in any cluster: see `record`
 //!     console        a local client's one-time proof that it can write here: see `access`
 //!     tls/           this board's keys and certificates, if boards join by URL: see `solder_peer`
 //!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
@@ -37,10 +37,9 @@ use solder_raft_store::snapshot::clean_up_unfinished;
 use solder_raft_store::store::FileLock;
 
 use super::checksum_line::Integrity;
-use super::file::RememberedFile;
 use super::identity::{Identity, IdentityDamage, decode_format};
 use super::open_error::{OpenError, UnusableStore};
-use super::record;
+use super::record::{self, CheckedFile, RememberedFile, Scope};
 use super::swap;
 
 pub(super) const LOCK: &str = "LOCK";
@@ -49,8 +48,6 @@ pub(crate) const MEMBER: &str = "member.toml";
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
-/// In `past/`: the copy of the members, users and access tokens.
-pub(crate) const SAVED_ACCESS: &str = "saved-access";
 /// The folder in which etcd, too, keeps the certificate of `--auto-tls`.
 const FIXTURES: &str = "fixtures";
 const WAL: &str = "wal";
@@ -91,8 +88,7 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
         return Err(OpenError::ForeignDirectory { path: path.to_owned(), file });
     }
 
-    let identity_file = Arc::new(RememberedFile::new(path.join(MEMBER)));
-    let dir = DataDir { path: path.to_path_buf(), identity_file, _lock: lock(path)? };
+let dir = DataDir::new(path, lock(path)?);
     if path.join(MEMBER_OLD).exists() && !has_data(path) {
         dir.clear()?;
     }
@@ -113,8 +109,12 @@ impl DataDir {
             }
             result => result?,
         };
-        let identity_file = Arc::new(RememberedFile::new(path.join(MEMBER)));
-        Ok(DataDir { path: path.to_path_buf(), identity_file, _lock: lock })
+Ok(DataDir::new(path, lock))
+}
+
+fn new(path: &Path, lock: FileLock) -> DataDir {
+let identity_file = Arc::new(RememberedFile::new(CheckedFile::at(path.join(MEMBER))));
+DataDir { path: path.to_owned(), identity_file, _lock: lock }
     }
 
     /// Removes the member with all its files except the lock, so that the board can join a cluster.
@@ -135,7 +135,9 @@ impl DataDir {
         for folder in [TLS, WAL, DB] {
             if_exists(fs::remove_dir_all(self.path.join(folder)))?;
         }
-        if_exists(fs::remove_file(self.path.join(record::DIR).join(SAVED_ACCESS)))?;
+for path in record::list(&self.path)? {
+if record::scope(&path) == Scope::Member { CheckedFile::at(self.path.join(path)).remove()?; }
+}
         for file in DEVICES {
             if_exists(fs::remove_file(self.path.join(file)))?;
         }
@@ -231,7 +233,7 @@ impl DataDir {
 
     fn write(&self, identity: &Identity) -> io::Result<()> {
         let text = identity.encode().map_err(io::Error::other)?;
-        self.identity_file.write(text)
+        self.identity_file.write(&text)
     }
 }
 

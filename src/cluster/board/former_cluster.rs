@@ -3,16 +3,8 @@
 //!
 //! The file is `db/former-cluster.json`, so every version removes it together with the store.
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::Path;
-
 use serde::{Deserialize, Serialize};
-use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::{MemberRow, NodeId};
-
-const FILE_NAME: &str = "former-cluster.json";
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct FormerCluster {
@@ -38,18 +30,6 @@ impl FormerCluster {
             known_as,
         });
         self.members.extend(members);
-    }
-
-    /// Returns `None` if this board has not left a cluster.
-    pub(crate) fn read(db_dir: &Path) -> io::Result<Option<FormerCluster>> {
-        let Some(json) = if_exists(fs::read(db_dir.join(FILE_NAME)))? else { return Ok(None) };
-        Ok(Some(serde_json::from_slice(&json)?))
-    }
-
-    pub(crate) fn write(&self, db_dir: &Path) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(db_dir)?;
-        let json = serde_json::to_string(self)?;
-        write_atomic(&db_dir.join(FILE_NAME), &json)
     }
 
     /// The ID under which the member at `url` knows this board. The member added first counts.

@@ -109,6 +109,7 @@ pub enum IdentityDamage {
 }
 
 impl Identity {
+    /// Returns the file without its checksum.
     pub(super) fn encode(&self) -> Result<String, toml::ser::Error> {
         let starts = self.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
         // 0 means unknown, and TOML cannot store a number above `i64::MAX`.
@@ -133,7 +134,7 @@ impl Identity {
         };
 
         let text = toml::to_string(&file)?;
-        Ok(checksum_line::prepend(&format!("{FILE_HEADER}{text}")))
+        Ok(format!("{FILE_HEADER}{text}"))
     }
 
     /// Parses `member.toml`. Never returns `Integrity::Damaged`. `path` is only for errors.
@@ -242,7 +243,7 @@ starts = ["1-ab"]
             Identity::decode(Path::new("member.toml"), text.as_bytes()).expect("a valid file");
 
         assert_eq!(identity.converting_to, Some(ClusterId(0xc000_0000_0000_0004)));
-        assert_eq!(identity.encode(), Ok(text));
+        assert_eq!(identity.encode().map(|body| checksum_line::prepend(&body)), Ok(text));
     }
 
     #[test]

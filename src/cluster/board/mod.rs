@@ -2,12 +2,10 @@
 //! addresses.
 
 pub(crate) mod addresses;
-pub(crate) mod checked_file;
 pub(crate) mod checksum_line;
 pub(crate) mod cluster_address;
 pub(crate) mod data_dir;
 mod device_keys;
-pub mod file;
 pub(crate) mod former_cluster;
 pub(crate) mod hardware;
 pub(crate) mod identity;

@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use solder_raft_store::store::Store;
 
-use super::checked_file::CheckedFile;
-
-const FILE: &str = "repair.toml";
+use super::record::{REPAIRS, RememberedFile};
 
 /// For how many hours of uptime a repair is reported.
 const WARNING_HOURS: u32 = 24;
@@ -60,7 +58,9 @@ pub(crate) enum Evidence {
 }
 
 pub(crate) struct RepairLog {
-    file: CheckedFile,
+    file: RememberedFile,
+/// The problem with a small file that this start could not read or repair.
+pub(crate) unrepaired_file: OnceLock<String>,
     database: PathBuf,
     record: Mutex<RepairRecord>,
     /// When this process last counted an event.
@@ -69,15 +69,14 @@ pub(crate) struct RepairLog {
 
 impl RepairLog {
     pub(crate) fn load(data_dir: &Path, incarnation: u64) -> RepairLog {
-        let file = CheckedFile::new(data_dir, FILE);
+        let file = REPAIRS.file(data_dir);
         let incarnation = format!("{incarnation:x}");
-        let saved = file.read().and_then(|body| toml::from_slice::<RepairRecord>(&body).ok());
-        let record = saved
+let record = file.load_if_intact::<RepairRecord>()
             .filter(|record| record.incarnation == incarnation)
             .unwrap_or(RepairRecord { incarnation, ..RepairRecord::default() });
 
         let database = data_dir.join("db/data.mdb");
-        RepairLog { file, database, record: Mutex::new(record), counted_at: Mutex::default() }
+        RepairLog { file: RememberedFile::new(file), unrepaired_file: OnceLock::new(), database, record: Mutex::new(record), counted_at: Mutex::default() }
     }
 
     pub(crate) fn get(&self) -> RepairRecord {
@@ -90,14 +89,13 @@ impl RepairLog {
         let before = record.clone();
         change(&mut record);
         if *record != before {
-            self.file.set(toml::to_string(&*record).expect("the record is valid TOML"));
+            self.file.set(&toml::to_string(&*record).expect("the record is valid TOML"));
         }
     }
 
     /// Writes any changes, and returns whether they are durable. Blocks.
     pub(crate) fn save(&self) -> bool {
-        let warn = |error: &_| log::warn!("cannot write {}: {error}", self.file.path().display());
-        self.file.save().inspect_err(warn).is_ok()
+self.file.save().inspect_err(|error| log::warn!("{error}")).is_ok()
     }
 
     pub(crate) fn on_store_damaged(&self, what: String, evidence: Evidence) {

@@ -31,7 +31,7 @@ pub use self::damage::{FileDamage, SmallFile};
 use self::https_ca_rows::HttpsCa;
 pub use self::key_renewal::RenewalError;
 use crate::auth::TokenSecret;
-use crate::board::file::FileError;
+use crate::board::record::FileError;
 use crate::engine::{Engine, EngineEvent, NoPeers, Waiters};
 use crate::health::Health;
 

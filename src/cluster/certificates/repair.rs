@@ -110,7 +110,7 @@ impl Certificates {
     async fn repair_locally(&self) -> Result<(), CertificateError> {
         if self.damage.borrow().is_pending(SmallFile::Identity) {
             let file = self.engine.identity_file();
-            unblock(move || file.rewrite_if_damaged()).await?;
+            unblock(move || file.save()).await?;
             self.check_identity_file().await?;
         }
         let Some(key) = self.key_hash() else { return Ok(()) };

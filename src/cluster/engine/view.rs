@@ -18,7 +18,7 @@ use solder_raft_store::raft::Node;
 
 use super::member_table::MemberTable;
 use super::{Engine, MemberMetrics};
-use crate::board::file::RememberedFile;
+use crate::board::record::RememberedFile;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::board::repair_log::RepairLog;

@@ -12,6 +12,7 @@ use solder_base::types::MemberRow;
 use solder_peer::PeerUrl;
 
 use super::Health;
+use crate::board::record::FORMER_CLUSTER;
 use crate::board::former_cluster::FormerCluster;
 
 /// The pause between searches. With the timeout of a search, it is below `FORMER_PEER_TTL`.
@@ -28,14 +29,10 @@ const URLS_PER_SEARCH: usize = 8;
 impl Health {
     /// Never returns.
     pub(crate) async fn watch_former_peers(&self) {
-        let dir = self.engine.db_dir();
-        match unblock(move || FormerCluster::read(&dir)).await {
-            Ok(Some(former)) => Box::pin(self.search_until_rejoined(&former)).await,
-            Ok(None) => {}
-            Err(error) => log::warn!(
-                "cannot read the old cluster's addresses: {error}. A split may go unnoticed"
-            ),
-        }
+let file = FORMER_CLUSTER.file(&self.engine.options().data_dir);
+if let Some(former) = unblock(move || file.load_if_intact::<FormerCluster>()).await {
+Box::pin(self.search_until_rejoined(&former)).await;
+}
         pending().await
     }
 

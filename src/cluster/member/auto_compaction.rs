@@ -15,7 +15,6 @@
 //! ```
 
 use std::future::pending;
-use std::path::PathBuf;
 use std::time::Instant;
 
 use async_io::Timer;
@@ -25,10 +24,8 @@ use solder_base::types::{Command, Error, Revision};
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
 
 use super::compactor::{Compactor, Sample};
-use crate::board::file::{self, FileError};
+use crate::board::record::COMPACTION;
 use crate::engine::Engine;
-
-const FILE_NAME: &str = "compaction.toml";
 
 #[derive(Deserialize, Serialize)]
 struct SavedSamples {
@@ -38,59 +35,26 @@ struct SavedSamples {
     samples: Vec<Sample>,
 }
 
-#[derive(Debug, thiserror::Error)]
-enum SampleFileError {
-    #[error(transparent)]
-    Unreadable(#[from] FileError),
-    #[error("{} is damaged", .0.display())]
-    Damaged(PathBuf),
+fn store_id(engine: &Engine) -> String {
+let identity = engine.identity();
+format!("{}-{:x}", identity.cluster, identity.incarnation)
 }
 
-/// Reads and writes the file. Losing it only delays compaction, so errors are only logged.
-#[derive(Clone)]
-struct SampleFile {
-    dir: PathBuf,
-    store: String,
+/// Returns no samples if the file is lost or belongs to another store.
+async fn load_samples(engine: &Engine) -> Vec<Sample> {
+let file = COMPACTION.file(&engine.options().data_dir);
+match unblock(move || file.load_if_intact::<SavedSamples>()).await {
+Some(saved) if saved.store == store_id(engine) => saved.samples,
+_ => Vec::new(),
+}
 }
 
-impl SampleFile {
-    fn new(engine: &Engine) -> SampleFile {
-        let identity = engine.identity();
-        let store = format!("{}-{:x}", identity.cluster, identity.incarnation);
-        SampleFile { dir: engine.db_dir(), store }
-    }
-
-    async fn read(&self) -> Vec<Sample> {
-        match self.try_read().await {
-            Ok(samples) => samples,
-            Err(error) => {
-                log::warn!("{error}. Automatic compaction starts a new retention period");
-                Vec::new()
-            }
-        }
-    }
-
-    /// Returns no samples if the file is missing or belongs to another store.
-    async fn try_read(&self) -> Result<Vec<Sample>, SampleFileError> {
-        let dir = self.dir.clone();
-        let text = unblock(move || file::read(&dir, FILE_NAME)).await?;
-        let Some(text) = text else { return Ok(Vec::new()) };
-
-        let saved: SavedSamples = toml::from_str(&text)
-            .map_err(|_| SampleFileError::Damaged(self.dir.join(FILE_NAME)))?;
-        if saved.store != self.store {
-            return Ok(Vec::new());
-        }
-        Ok(saved.samples)
-    }
-
-    async fn write(&self, samples: Vec<Sample>) {
-        let SampleFile { dir, store } = self.clone();
-        let saved = SavedSamples { store, samples };
-        if let Err(error) = unblock(move || file::write(&dir, FILE_NAME, &saved)).await {
-            log::warn!("{error}. A restart will delay automatic compaction");
-        }
-    }
+async fn save_samples(engine: &Engine, samples: Vec<Sample>) {
+let file = COMPACTION.file(&engine.options().data_dir);
+let saved = SavedSamples { store: store_id(engine), samples };
+if let Err(error) = unblock(move || file.store(&saved)).await {
+log::warn!("{error}. A restart will delay automatic compaction");
+}
 }
 
 /// Compacts the store according to this member's setting. Never returns.
@@ -101,8 +65,7 @@ pub(super) async fn run(engine: &Engine) {
     };
 
     engine.wait_replayed().await;
-    let file = SampleFile::new(engine);
-    compactor.restore(file.read().await);
+    compactor.restore(load_samples(engine).await);
 
     let started = Instant::now();
     loop {
@@ -110,7 +73,7 @@ pub(super) async fn run(engine: &Engine) {
         let due = compactor.tick(uptime, engine.revision(), engine.compacted_revision());
 
         if let Some(samples) = compactor.take_unsaved() {
-            file.write(samples).await;
+            save_samples(engine, samples).await;
         }
         if let Some(revision) = due {
             let is_compacted = try_compact(engine, revision).await;

@@ -42,9 +42,8 @@ impl MaintenanceHandle<'_> {
         self.member.engine.defragment().await
     }
 
-    /// The database's directory. Every version removes other files in it together with the store.
-    pub fn db_dir(self) -> PathBuf {
-        self.member.engine.db_dir()
+pub fn data_dir(self) -> PathBuf {
+self.member.engine.options().data_dir.clone()
     }
 
     /// The current rows of the store's `members` table.

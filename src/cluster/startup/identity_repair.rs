@@ -16,10 +16,10 @@ use solder_base::types::{ClusterId, Command, Index, NodeId, Payload, ProcessStar
 use solder_raft_store::snapshot;
 use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 
-use crate::board::checked_file::CheckedFile;
+use crate::board::record;
 use crate::board::checksum_line::{Integrity, differs_by_one_bit};
 use crate::board::data_dir::{
-    MEMBER, SAVED_ACCESS, data_format, has_data, inspect_identity, lock_data_dir, random_id,
+    MEMBER, data_format, has_data, inspect_identity, lock_data_dir, random_id,
 };
 use crate::board::identity::{DATA_FORMAT, Identity};
 use crate::board::open_error::OpenError;
@@ -47,8 +47,8 @@ pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
     let dir = lock_data_dir(&options.data_dir)?;
     if let Ok(Some((_, Integrity::Unknown))) = inspect_identity(&options.data_dir) {
         // An older version has run, which does not keep this copy up to date.
-        let copy = CheckedFile::new(dir.path(), SAVED_ACCESS);
-        copy.remove().map_err(|error| OpenError::io(copy.path(), "cannot be removed", error))?;
+        let copy = record::ACCESS.file(dir.path());
+        copy.remove().map_err(|error| OpenError::io(dir.path(), "cannot be upgraded", error.into()))?;
     }
 
     // Look for damage first, because a new checksum would hide it. A repair raises the format too.

@@ -33,6 +33,7 @@ use crate::board::data_dir::{DataDir, has_data, lock_data_dir};
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore, check_level};
 use crate::board::options::{DEFAULT_PEER_URL, Options};
+use crate::board::record;
 use crate::board::repair_log::RepairLog;
 use crate::board::store_crashes::in_store;
 use crate::engine::leases::Leases;
@@ -103,6 +104,9 @@ fn assemble<D: Disk + Send + 'static>(
 ) -> Result<OpenedMember, OpenError> {
     let member = identity.member;
     let repairs = Arc::new(RepairLog::load(dir.path(), identity.incarnation));
+    record::check(dir.path(), &repairs, options.recovery.auto_repair);
+repairs.save();
+
     let opener = Opener { options: &options, dir: &dir, identity: &identity, repairs: &repairs };
     let database = match backend {
         Some(backend) => opener.open_backend(backend)?,

@@ -19,6 +19,7 @@ use super::inherited::InheritedTokens;
 use super::lineage::{BackupRelation, ancestors_after_restore};
 use super::lost_tokens::LostTokens;
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
+use crate::board::record::FORMER_CLUSTER;
 use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
@@ -112,7 +113,7 @@ pub fn restore(
     snapshot::restore(snapshot, &options.data_dir, &restore, fastrand::Rng::new(), |dir| {
         write_identity(dir, identity)?;
         if let Some(former) = former {
-            former.write(&dir.join("db"))?;
+            FORMER_CLUSTER.file(dir).store(&former)?;
         }
         if has_ca {
             create_keys(&tls_dir(dir), config.ca).map_err(io::Error::other)?;

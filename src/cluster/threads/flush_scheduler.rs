@@ -26,7 +26,7 @@ use solder_raft_store::store::{
 
 use super::flush_thread::{FlushTask, PAUSE_MAX};
 use super::mailbox::Mailbox;
-use crate::board::checked_file::CheckedFile;
+use crate::board::record::RememberedFile;
 
 /// The retry delay after a flush fails on a full disk. It doubles with each failure, up to the
 /// maximum.
@@ -300,7 +300,7 @@ impl FlushScheduler {
         self.running_since = None;
     }
 
-    pub(super) fn save_access(&self, file: Arc<CheckedFile>) {
+    pub(super) fn save_access(&self, file: Arc<RememberedFile>) {
         self.mailbox.send(FlushTask::SaveAccess(file));
     }
 

@@ -18,7 +18,7 @@ use super::mailbox::Mailbox;
 use super::saved_access;
 use super::store_thread::StoreJob;
 use super::write_timer::WriteTimer;
-use crate::board::checked_file::CheckedFile;
+use crate::board::record::RememberedFile;
 
 /// The longest pause in `yield_disk`, and the longest pause between flushes.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ pub(crate) enum FlushTask {
         job: Box<RecheckJob>,
         wal_dir: PathBuf,
     },
-    SaveAccess(Arc<CheckedFile>),
+    SaveAccess(Arc<RememberedFile>),
 }
 
 /// The body of the thread. It ends when its mailbox is closed.

@@ -20,8 +20,7 @@ use solder_base::types::{Bytes, ClusterId, EntryId, Membership, NodeId, USERS_RO
 use solder_raft_store::store::{Store, StoreOutline};
 
 use super::token_feed::TokenRow;
-use crate::board::checked_file::CheckedFile;
-use crate::board::data_dir::SAVED_ACCESS;
+use crate::board::record::{ACCESS, RememberedFile};
 use crate::board::identity::Identity;
 
 /// Each member beyond this number delays a save by a second. The joins of a hundred boards then
@@ -44,7 +43,8 @@ pub(crate) struct AccessRules {
 impl AccessRules {
     /// Reads the file of a server that may be running.
     pub(crate) fn read(data_dir: &Path) -> Option<AccessRules> {
-        read(&CheckedFile::new(data_dir, SAVED_ACCESS))
+        let body = ACCESS.file(data_dir).read().ok()??;
+postcard::from_bytes(&BASE64_STANDARD.decode(body).ok()?).ok()
     }
 
     pub(crate) fn outline(&self) -> StoreOutline {
@@ -84,7 +84,7 @@ impl AccessRules {
 }
 
 pub(crate) struct SavedAccess {
-    file: Arc<CheckedFile>,
+    file: Arc<RememberedFile>,
     incarnation: u64,
     rules: Option<AccessRules>,
     /// When the flush thread should save the file.
@@ -94,8 +94,8 @@ pub(crate) struct SavedAccess {
 impl SavedAccess {
     pub(crate) fn load(data_dir: &Path, identity: &Identity) -> SavedAccess {
         let Identity { cluster, incarnation, .. } = *identity;
-        let file = Arc::new(CheckedFile::new(data_dir, SAVED_ACCESS));
-        let rules = read(&file)
+        let file = Arc::new(RememberedFile::new(ACCESS.file(data_dir)));
+        let rules = AccessRules::read(data_dir)
             .filter(|rules| rules.cluster == cluster && rules.incarnation == incarnation);
         SavedAccess { file, incarnation, rules, save_at: None }
     }
@@ -133,7 +133,7 @@ impl SavedAccess {
         // Unchanged rules keep their entry, so that the file is only verified.
         let rules = self.rules.insert(old.filter(|old| old.has_same_content(&new)).unwrap_or(new));
         let bytes = postcard::to_allocvec(rules).expect("the rules can be encoded");
-        self.file.set(BASE64_STANDARD.encode(bytes));
+        self.file.set(&BASE64_STANDARD.encode(bytes));
 
         if is_urgent {
             self.save_now();
@@ -150,28 +150,23 @@ impl SavedAccess {
     }
 
     /// Returns the file if it should be passed to `save` by this time.
-    pub(super) fn take_due(&mut self, time: Instant) -> Option<Arc<CheckedFile>> {
+    pub(super) fn take_due(&mut self, time: Instant) -> Option<Arc<RememberedFile>> {
         self.save_at.take_if(|at| *at <= time).map(|_| self.file.clone())
     }
 }
 
-fn read(file: &CheckedFile) -> Option<AccessRules> {
-    postcard::from_bytes(&BASE64_STANDARD.decode(file.read()?).ok()?).ok()
-}
-
-pub(super) fn save(file: &CheckedFile) {
-    if let Err(error) = file.save() {
+pub(super) fn save(copy: &RememberedFile) {
+    if let Err(error) = copy.save() {
         log::warn!(
-            "cannot write {}: {error}. If this board restarts with a damaged or incomplete store, \
-             it may reject all clients until it has copied the store",
-            file.path().display()
+            "{error}. If this board restarts with a damaged or incomplete store, it may reject all \
+             clients until it has copied the store"
         );
-        remove(file);
+        remove(copy);
     }
 }
 
-fn remove(file: &CheckedFile) {
-    if let Err(error) = file.remove() {
-        log::warn!("cannot remove {}: {error}", file.path().display());
+fn remove(copy: &RememberedFile) {
+    if let Err(error) = copy.file.remove() {
+        log::warn!("{error}");
     }
 }

@@ -2,7 +2,7 @@
 //! else could reveal that for one of several virtual switches.
 //!
 //! ```text
-//!   past/lamp.renamed     contains the new name: light
+//!   past/lamp.renamed     contains the new name: "light"
 //! ```
 //!
 //! 1. The command writes the note. It has no effect while the config still has the old name.
@@ -12,14 +12,11 @@
 //! A device can be renamed again before step 3, so notes can form a chain, or a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::iter;
+use std::{io, iter};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
-use solder_base::system::{act_as_owner, create_private, if_exists, sync_directory};
-use solder_cluster::board::record::{self, RENAMED_SUFFIX};
+use solder_base::system::act_as_owner;
+use solder_cluster::board::record::RENAMED;
 
 use super::Renames;
 
@@ -37,13 +34,9 @@ impl RenameNotes {
     pub fn read(data_dir: &Path) -> io::Result<RenameNotes> {
         let _owner = act_as_owner(data_dir)?;
         let mut renames = BTreeMap::new();
-        for file in record::file_names(data_dir)? {
-            if let Some(old) = file.strip_suffix(RENAMED_SUFFIX)
-                && let Some(new) = if_exists(read_note(data_dir, &file))?
-            {
-                renames.insert(old.to_owned(), new);
-            }
-        }
+for old in RENAMED.devices(data_dir)? {
+if let Some(new) = RENAMED.device_file(data_dir, &old).load_if_intact() { renames.insert(old, new); }
+}
         Ok(RenameNotes { data_dir: data_dir.to_owned(), renames })
     }
 
@@ -54,15 +47,10 @@ impl RenameNotes {
             return Ok(());
         }
         let _owner = act_as_owner(&self.data_dir)?;
-        let dir = record::create_dir(&self.data_dir)?;
-        self.delete(old)?;
-
-        let mut file = create_private(&dir.join(file_name(old)))?;
-        file.write_all(new.as_bytes())?;
-        file.sync_all()?;
+RENAMED.device_file(&self.data_dir, old).store(&new)?;
 
         self.renames.insert(old.to_owned(), new.to_owned());
-        sync_directory(&dir)
+        Ok(())
     }
 
     /// Maps the former names of the `configured` devices to their current names.
@@ -109,25 +97,8 @@ impl RenameNotes {
 
     fn delete(&self, old: &str) -> io::Result<()> {
         let _owner = act_as_owner(&self.data_dir)?;
-        let dir = self.data_dir.join(record::DIR);
-        if_exists(fs::remove_file(dir.join(file_name(old))))?;
-        sync_directory(&dir)
-    }
+Ok(RENAMED.device_file(&self.data_dir, old).remove()?)
 }
-
-fn file_name(old: &str) -> String {
-    format!("{old}{RENAMED_SUFFIX}")
-}
-
-fn read_note(data_dir: &Path, file_name: &str) -> io::Result<String> {
-    // A pipe must not block the command.
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let path = data_dir.join(record::DIR).join(file_name);
-    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
-
-    let mut name = Vec::new();
-    file.take(RenameNotes::NAME_BYTES_MAX as u64).read_to_end(&mut name)?;
-    Ok(String::from_utf8_lossy(&name).into_owned())
 }
 
 #[cfg(test)]

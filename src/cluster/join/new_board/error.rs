@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use solder_peer::{IdentityError, JoinError, PeerTlsError, PeerUrl};
 
 use super::discovery::DiscoveryFailure;
-use crate::board::file::FileError;
+use crate::board::record::FileError;
 
 /// Why a board has given up joining a cluster.
 #[derive(Debug, thiserror::Error)]

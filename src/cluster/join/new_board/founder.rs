@@ -2,17 +2,15 @@
 //! can join after it restarts. The file is next to the board's keys. It is written before the
 //! cluster exists, and deleted once the token is in the store.
 
-use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::secret::Secret;
-use solder_base::system::if_exists;
 use solder_base::types::from_hex;
 use solder_peer::TlsIdentity;
 
 use super::error::JoinFileError;
-use crate::board::file;
+use crate::board::record::{CheckedFile, FileError};
 use crate::board::hardware::Hardware;
 use crate::board::options::Formation;
 
@@ -41,10 +39,12 @@ impl FounderState {
         hardware: &Hardware,
         port: u16,
     ) -> Result<Option<FounderState>, JoinFileError> {
-        let Some(text) = file::read(dir, FILE)? else { return Ok(None) };
-
         let damaged = || JoinFileError::DamagedFormation { path: dir.join(FILE) };
-        let FormationFile { token, secret, size } = toml::from_str(&text).map_err(|_| damaged())?;
+let saved = CheckedFile::at(dir.join(FILE)).load().map_err(|error| match error {
+FileError::Damaged { .. } => damaged(),
+error => error.into(),
+})?;
+let Some(FormationFile { token, secret, size }) = saved else { return Ok(None) };
         let secret = from_hex(&secret).map(Secret::new).ok_or_else(damaged)?;
 
         let formation = Formation {
@@ -60,13 +60,13 @@ impl FounderState {
         let Formation { token, size, .. } = &self.formation;
         let content =
             FormationFile { token: token.clone(), secret: self.secret.expose_hex(), size: *size };
-        Ok(file::write(dir, FILE, &content)?)
+        Ok(CheckedFile::at(dir.join(FILE)).store(&content)?)
     }
 
     /// Deletes the file once the token is in the store. If that fails, the next start tries again.
     pub fn remove(dir: &Path) {
-        if let Err(error) = if_exists(fs::remove_file(dir.join(FILE))) {
-            log::warn!("cannot remove {}: {error}", dir.join(FILE).display());
+        if let Err(error) = CheckedFile::at(dir.join(FILE)).remove() {
+            log::warn!("{error}");
         }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
         state.save(&folder).expect("free space");
         assert!(read().expect("a valid file").is_some_and(|saved| saved == state));
 
-        fs::write(folder.join(FILE), "token = 1").expect("free space");
+        std::fs::write(folder.join(FILE), "token = 1").expect("free space");
         assert!(matches!(read(), Err(JoinFileError::DamagedFormation { .. })));
 
         FounderState::remove(&folder);

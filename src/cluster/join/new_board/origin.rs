@@ -24,7 +24,7 @@ use solder_base::types::hex;
 use solder_peer::PeerUrl;
 
 use super::error::JoinFileError;
-use crate::board::file;
+use crate::board::record::{CheckedFile, FileError};
 use crate::board::hardware::Hardware;
 use crate::join::RegisteredBoard;
 
@@ -111,8 +111,10 @@ impl KeyOrigin {
     }
 
     fn read(dir: &Path) -> Result<KeyOrigin, JoinFileError> {
-        let Some(text) = file::read(dir, FILE)? else { return Ok(KeyOrigin::default()) };
-        toml::from_str(&text).map_err(|_| JoinFileError::DamagedOrigin { path: dir.join(FILE) })
+match CheckedFile::at(dir.join(FILE)).load() {
+Err(FileError::Damaged { path }) => Err(JoinFileError::DamagedOrigin { path }),
+saved => Ok(saved?.unwrap_or_default()),
+}
     }
 
     /// Whether the file was written on other hardware. Returns false if either hardware ID is
@@ -122,7 +124,7 @@ impl KeyOrigin {
     }
 
     fn save(&self, dir: &Path) -> Result<(), JoinFileError> {
-        Ok(file::write(dir, FILE, self)?)
+        Ok(CheckedFile::at(dir.join(FILE)).store(self)?)
     }
 
     pub(super) fn has_registered(&self, token: &str) -> bool {

@@ -144,7 +144,7 @@ fn a_token_expires_permanently_without_ntp_or_a_quorum() {
     wait::until("the token expires", || !accepts_token(&lan, 1, &short_lived));
     // Deleting the token needs a quorum, and a restart would grant it another 20 s. So the learner
     // records the expiry in a local file.
-    wait::until("the expiry is saved", || lan.tls_dir(1).join("expired-tokens").exists());
+    wait::until("the expiry is saved", || lan.data_dir(1).join("past/expired-tokens").exists());
 
     lan.stop(1);
     clocks[1].reboot("-3d");

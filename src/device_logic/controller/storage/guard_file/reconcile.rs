@@ -40,13 +40,13 @@ impl GuardFile {
         self.has_off(name) && !self.stamp.is_own(&saved.incarnation)
     }
 
-    /// Restores an output's override. Returns whether its newest limit may be lost, in which case
+    /// Restores an output's override. Returns whether its newest guard may be lost, in which case
     /// the guard has an unreadable limit that only the cluster can clear.
     pub(crate) fn restore(&mut self, device: &mut Device, saved: &SavedState) -> bool {
         self.restore_off(device, saved);
 
         let Some(output) = device.output() else { return false };
-        let is_lost = if output.has_limit() { self.is_damaged() } else { saved.limited };
+        let is_lost = self.is_damaged() || (saved.limited && !output.has_limit());
         if is_lost {
             self.set_limit(&device.name().name, Some(UNREADABLE_LIMIT.into()), i64::MAX);
         }

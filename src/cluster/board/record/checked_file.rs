@@ -1,0 +1,194 @@
+//! A small file that detects any damage, and corrects one flipped bit.
+//!
+//! ```text
+//!   # checksum: 5be0cd19137e2179-000004d2     see `checksum_line`
+//!   {"boiler":2915743041}                     the body: TOML in a `.toml` file, otherwise JSON
+//! ```
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::{Advice, Mode, OFlags, fadvise};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use solder_base::system::{if_exists, sync_directory, write_atomic};
+use solder_peer::read_uncached;
+
+use super::{ensure_dir, legacy};
+use crate::board::checksum_line::{self, Integrity};
+
+/// Well above the largest file, which has all users and tokens. A damaged length must not exhaust
+/// the memory.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error("cannot read {path}: {error}")]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{path} is damaged")]
+    Damaged { path: PathBuf },
+    #[error("cannot write {path}: {error}")]
+    Write { path: PathBuf, error: io::Error },
+}
+
+impl From<FileError> for io::Error {
+    fn from(error: FileError) -> io::Error {
+        io::Error::other(error)
+    }
+}
+
+/// All changes are atomic and durable. The methods block.
+#[derive(Clone)]
+pub struct CheckedFile {
+    path: PathBuf,
+}
+
+impl CheckedFile {
+    pub fn at(path: PathBuf) -> CheckedFile {
+        CheckedFile { path }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns `None` if the file does not exist.
+    pub fn load<T: DeserializeOwned>(&self) -> Result<Option<T>, FileError> {
+        let Some(body) = self.read()? else { return Ok(None) };
+        self.parse(&body).map(Some).ok_or_else(|| self.damaged())
+    }
+
+    /// For a file whose loss is safe. The check at startup reports any damage.
+    pub fn load_if_intact<T: DeserializeOwned>(&self) -> Option<T> {
+        self.load().ok()?
+    }
+
+    pub fn store(&self, value: &impl Serialize) -> Result<(), FileError> {
+        let body = if self.is_toml() {
+            toml::to_string(value).map_err(io::Error::other)
+        } else {
+            serde_json::to_string(value).map_err(io::Error::other)
+        };
+        self.write(&body.map_err(|error| self.unwritable(error))?)
+    }
+
+    pub fn remove(&self) -> Result<(), FileError> {
+        let removed = fs::remove_file(&self.path).and_then(|()| sync_directory(self.dir()));
+        if_exists(removed).map(drop).map_err(|error| self.unwritable(error))
+    }
+
+    /// Returns the body in `bytes`, which are a copy of this file from any version.
+    pub fn decode(&self, bytes: &[u8]) -> Result<String, FileError> {
+        let body = match checksum_line::verify(bytes) {
+            (body, Integrity::Intact | Integrity::Corrected) => String::from_utf8(body).ok(),
+            (_, Integrity::Unknown) => legacy::convert(self, bytes),
+            (_, Integrity::Damaged) => None,
+        };
+        body.ok_or_else(|| self.damaged())
+    }
+
+    pub(crate) fn read(&self) -> Result<Option<String>, FileError> {
+        self.read_bytes()?.map(|bytes| self.decode(&bytes)).transpose()
+    }
+
+    pub fn write(&self, body: &str) -> Result<(), FileError> {
+        ensure_dir(self.dir())
+            .and_then(|()| write_atomic(&self.path, &checksum_line::prepend(body)))
+            .map_err(|error| self.unwritable(error))
+    }
+
+    pub(super) fn read_bytes(&self) -> Result<Option<Vec<u8>>, FileError> {
+        if_exists(read_from_disk(&self.path)).map_err(|error| self.unreadable(error))
+    }
+
+    pub(super) fn parse<T: DeserializeOwned>(&self, body: &str) -> Option<T> {
+        if self.is_toml() { toml::from_str(body).ok() } else { serde_json::from_str(body).ok() }
+    }
+
+    fn is_toml(&self) -> bool {
+        self.path.extension().is_some_and(|extension| extension == "toml")
+    }
+
+    fn dir(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+
+    fn damaged(&self) -> FileError {
+        FileError::Damaged { path: self.path.clone() }
+    }
+
+    fn unreadable(&self, error: io::Error) -> FileError {
+        FileError::Read { path: self.path.clone(), error }
+    }
+
+    fn unwritable(&self, error: io::Error) -> FileError {
+        FileError::Write { path: self.path.clone(), error }
+    }
+}
+
+fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
+    // A pipe must not block a command.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    // If the file system rejects this, the cached copy is all that can be checked.
+    let _ = fadvise(&file, 0, None, Advice::DontNeed);
+
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// A [`CheckedFile`] with the body that it should have. One thread can set the body without waiting
+/// for the disk, and another thread can save, check or repair the file.
+pub(crate) struct RememberedFile {
+    pub(crate) file: CheckedFile,
+    wanted: Mutex<Option<String>>,
+    /// Held during all I/O, so that older content never replaces newer content.
+    busy: Mutex<()>,
+}
+
+impl RememberedFile {
+    pub(crate) fn new(file: CheckedFile) -> RememberedFile {
+        RememberedFile { file, wanted: Mutex::default(), busy: Mutex::default() }
+    }
+
+    pub(crate) fn set(&self, body: &str) {
+        *lock(&self.wanted) = Some(body.to_owned());
+    }
+
+    /// Writes the body from `set`, unless the disk has it already. This also repairs the file.
+    pub(crate) fn save(&self) -> Result<(), FileError> {
+        let _busy = lock(&self.busy);
+        let Some(body) = lock(&self.wanted).clone() else { return Ok(()) };
+
+        let stored = read_from_disk(&self.file.path).unwrap_or_default();
+        if stored == checksum_line::prepend(&body).as_bytes() {
+            return Ok(());
+        }
+        self.file.write(&body)
+    }
+
+    /// Writes `body` immediately, and remembers it only if that succeeds.
+    pub(crate) fn write(&self, body: &str) -> io::Result<()> {
+        let _busy = lock(&self.busy);
+        *lock(&self.wanted) = None;
+        write_atomic(&self.file.path, &checksum_line::prepend(body))?;
+        self.set(body);
+        Ok(())
+    }
+
+    /// Compares the disk with the body from `write`.
+    pub(crate) fn is_damaged(&self) -> Result<bool, FileError> {
+        let _busy = lock(&self.busy);
+        let Some(body) = lock(&self.wanted).clone() else { return Ok(false) };
+
+        let stored = read_uncached(&self.file.path).map_err(|error| self.file.unreadable(error))?;
+        Ok(stored != Some(checksum_line::prepend(&body).into_bytes()))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
