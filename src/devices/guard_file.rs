@@ -62,7 +62,7 @@ impl GuardFile {
 
     /// Reads the guards under the names that they were saved with.
     pub fn read(data_dir: &Path) -> Result<Guards, FileError> {
-Ok(guards_of(&GUARDS.file(data_dir).load()?.unwrap_or_default()))
+        Ok(guards_of(&GUARDS.file(data_dir).load()?.unwrap_or_default()))
     }
 
     /// Returns the outputs that may have a limit or an override. Without the store, it is unknown
@@ -106,19 +106,21 @@ Ok(guards_of(&GUARDS.file(data_dir).load()?.unwrap_or_default()))
 
     /// Returns once the guards are durable.
     pub(super) fn write(&self, guards: Guards) -> Result<(), FileError> {
-if guards.is_empty() { return self.file.remove(); }
+        if guards.is_empty() {
+            return self.file.remove();
+        }
 
-let mut entries = Entries::new();
-for (name, guard) in guards {
-let line = self.lines.get(&name).cloned();
-entries.insert(name, Entry { line, guard });
-}
-self.file.store(&entries)
-}
+        let mut entries = Entries::new();
+        for (name, guard) in guards {
+            let line = self.lines.get(&name).cloned();
+            entries.insert(name, Entry { line, guard });
+        }
+        self.file.store(&entries)
+    }
 
-fn read_entries(&self) -> Result<Entries, FileError> {
-Ok(self.file.load()?.unwrap_or_default())
-}
+    fn read_entries(&self) -> Result<Entries, FileError> {
+        Ok(self.file.load()?.unwrap_or_default())
+    }
 
     /// Puts each guard under the current name of its output. `renamed` maps old names to new names.
     fn rename_outputs(&self, entries: Entries, renamed: &BTreeMap<String, String>) -> Guards {

@@ -2,8 +2,8 @@
 //! store. Each fact is an empty file, which needs no free block on the disk.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::io;
+use std::path::{Path, PathBuf};
 
 use solder_base::system::{act_as_owner, create_private, sync_directory};
 use solder_cluster::board::record::{self, CheckedFile, Kind};
@@ -11,15 +11,15 @@ use solder_cluster::board::record::{self, CheckedFile, Kind};
 /// One fact, which is true if its file exists. All methods block.
 pub struct Marker {
     data_dir: PathBuf,
-file: CheckedFile,
+    file: CheckedFile,
 }
 
 impl Marker {
-fn new(kind: Kind, data_dir: &Path, output: &str) -> Marker {
-// Root also clears markers, with names from a state file of the service's user.
-let file = kind.device_file(data_dir, &output.replace('/', "%"));
-Marker { data_dir: data_dir.to_owned(), file }
-}
+    fn new(kind: Kind, data_dir: &Path, output: &str) -> Marker {
+        // Root also clears markers, with names from a state file of the service's user.
+        let file = kind.device_file(data_dir, &output.replace('/', "%"));
+        Marker { data_dir: data_dir.to_owned(), file }
+    }
 
     /// The cluster has rejected this board, for example because the board was removed.
     pub fn rejected(data_dir: &Path) -> Marker {
@@ -29,12 +29,12 @@ Marker { data_dir: data_dir.to_owned(), file }
     /// When this output was last on, a deadline or an automation was going to switch it off. The
     /// marker stays while the output is off, so a thermostat writes it only once.
     pub(super) fn timed(data_dir: &Path, output: &str) -> Marker {
-Marker::new(record::TIMED, data_dir, output)
+        Marker::new(record::TIMED, data_dir, output)
     }
 
     /// This output's program may have switched it on, and has not confirmed "off" since.
     pub fn left_on(data_dir: &Path, output: &str) -> Marker {
-Marker::new(record::LEFT_ON, data_dir, output)
+        Marker::new(record::LEFT_ON, data_dir, output)
     }
 
     /// Returns the outputs that have the marker `left_on`.
@@ -43,7 +43,7 @@ Marker::new(record::LEFT_ON, data_dir, output)
             log::warn!("cannot read which outputs were left on: {error}");
             Vec::new()
         });
-outputs.into_iter().collect()
+        outputs.into_iter().collect()
     }
 
     pub fn path(&self) -> PathBuf {
@@ -62,7 +62,7 @@ outputs.into_iter().collect()
         }
         if !is_set {
             let _owner = act_as_owner(&self.data_dir)?;
-return Ok(self.file.remove()?);
+            return Ok(self.file.remove()?);
         }
 
         let dir = record::create_dir(&self.data_dir)?;

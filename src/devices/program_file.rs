@@ -39,7 +39,7 @@ pub(super) fn argument_checksums(devices: &BTreeMap<String, DeviceConfig>) -> Ch
 
 /// A missing or damaged file counts as empty.
 pub(super) fn read(data_dir: &Path) -> Checksums {
-record::PROGRAMS.file(data_dir).load_if_intact().unwrap_or_default()
+    record::PROGRAMS.file(data_dir).load_if_intact().unwrap_or_default()
 }
 
 /// Replaces the file, unless it is up to date.
@@ -47,5 +47,5 @@ pub(super) fn update(data_dir: &Path, checksums: &Checksums) -> io::Result<()> {
     if read(data_dir) == *checksums {
         return Ok(());
     }
-Ok(record::PROGRAMS.file(data_dir).store(checksums)?)
+    Ok(record::PROGRAMS.file(data_dir).store(checksums)?)
 }

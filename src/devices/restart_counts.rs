@@ -45,7 +45,7 @@ fn memory_dir(data_dir: &Path) -> Option<PathBuf> {
 
 fn read_files(data_dir: &Path) -> io::Result<RestartCounts> {
     let mut counts = RestartCounts::new();
-for output in record::RESTARTS.devices(data_dir)? {
+    for output in record::RESTARTS.devices(data_dir)? {
         let length = path(data_dir, &output).metadata()?.len();
         counts.insert(output, u32::try_from(length).unwrap_or(u32::MAX));
     }
@@ -53,7 +53,7 @@ for output in record::RESTARTS.devices(data_dir)? {
 }
 
 fn write_files(data_dir: &Path, counts: &RestartCounts) -> io::Result<()> {
-let dir = record::create_dir(data_dir)?;
+    let dir = record::create_dir(data_dir)?;
     let stored = read_files(data_dir)?;
     for output in stored.keys().filter(|output| !counts.contains_key(*output)) {
         fs::remove_file(path(data_dir, output))?;

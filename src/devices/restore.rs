@@ -36,9 +36,7 @@ pub(super) fn read(
     let guards = match guard_file.restore(board, plan) {
         Ok(guards) => guards,
         Err(error) => {
-            log::warn!(
-                "{error}. Outputs stay off until this board reaches its cluster"
-            );
+            log::warn!("{error}. Outputs stay off until this board reaches its cluster");
             return Restored { outputs, guards: None, restarts, rules };
         }
     };
@@ -68,8 +66,8 @@ pub(super) fn assume_earlier_runs(
     settings: &DeviceSettings,
     incarnation: u64,
 ) {
-let incarnation = format!("{incarnation:x}");
-let unknown = SavedState { version: 1, incarnation, ..SavedState::default() };
+    let incarnation = format!("{incarnation:x}");
+    let unknown = SavedState { version: 1, incarnation, ..SavedState::default() };
     for (name, device) in &settings.devices {
         if device.rules.rest.is_some() {
             outputs.entry(name.clone()).or_insert_with(|| unknown.clone());

@@ -64,11 +64,11 @@ impl RuleCopy {
     }
 
     /// Deletes the old copy first, so that a full disk cannot leave outdated rules behind.
-fn write(&self, data_dir: &Path) -> Result<(), FileError> {
-let file = RULES.file(data_dir);
-file.remove()?;
-if self.rules.is_empty() { Ok(()) } else { file.store(self) }
-}
+    fn write(&self, data_dir: &Path) -> Result<(), FileError> {
+        let file = RULES.file(data_dir);
+        file.remove()?;
+        if self.rules.is_empty() { Ok(()) } else { file.store(self) }
+    }
 }
 
 /// Tells whether one of these changed keys belongs in the copy of `board`.

@@ -58,7 +58,7 @@ pub(super) struct LiveFile {
 impl LiveFile {
     fn encode(&self) -> String {
         let json = serde_json::to_string(self).expect("strings and numbers always serialize");
-with_checksum(&(json + "\n"))
+        with_checksum(&(json + "\n"))
     }
 }
 
@@ -106,7 +106,8 @@ impl StateFiles {
 
     /// Reads both files. `renamed` maps the old names of outputs to their current names.
     pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> RestoredOutputs {
-let DurableFile { outputs: durable } = OUTPUTS.file(&self.data_dir).load_if_intact().unwrap_or_default();
+        let DurableFile { outputs: durable } =
+            OUTPUTS.file(&self.data_dir).load_if_intact().unwrap_or_default();
         let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
         let has_rebooted = live.outputs.is_empty();
 
@@ -127,10 +128,10 @@ let DurableFile { outputs: durable } = OUTPUTS.file(&self.data_dir).load_if_inta
 
     /// Reads `devices.live`. `None`: it is missing, damaged, or from before the last reboot.
     pub(super) fn read_live(&self) -> Option<LiveFile> {
-let bytes = fs::read(&self.live_path).ok()?;
-let lines: Vec<_> = bytes.split_inclusive(|&byte| byte == b'\n').take(2).collect();
-let json = CheckedFile::at(self.live_path.clone()).decode(&lines.concat()).ok()?;
-let live: LiveFile = serde_json::from_str(&json).ok()?;
+        let bytes = fs::read(&self.live_path).ok()?;
+        let lines: Vec<_> = bytes.split_inclusive(|&byte| byte == b'\n').take(2).collect();
+        let json = CheckedFile::at(self.live_path.clone()).decode(&lines.concat()).ok()?;
+        let live: LiveFile = serde_json::from_str(&json).ok()?;
 
         if live.boot.is_empty() || live.boot != self.boot {
             return None;
@@ -152,8 +153,8 @@ let live: LiveFile = serde_json::from_str(&json).ok()?;
         self.mark_timed_outputs(&live.outputs);
 
         let Some(outputs) = durable else { return Ok(()) };
-let file = OUTPUTS.file(&self.data_dir);
-if outputs.is_empty() { file.remove() } else { file.store(&DurableFile { outputs }) }
+        let file = OUTPUTS.file(&self.data_dir);
+        if outputs.is_empty() { file.remove() } else { file.store(&DurableFile { outputs }) }
     }
 
     /// Records that a server controls the outputs, so that they are not safe if it crashes.
@@ -304,9 +305,9 @@ mod tests {
         let text = "format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n";
 
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-fs::write(dir.path().join("devices.toml"), text).expect("free space");
+        fs::write(dir.path().join("devices.toml"), text).expect("free space");
 
-let outputs = StateFiles::new(dir.path(), "a").read(&BTreeMap::new()).durable;
+        let outputs = StateFiles::new(dir.path(), "a").read(&BTreeMap::new()).durable;
 
         let expected = SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() };
         assert_eq!(outputs["lamp"], expected);

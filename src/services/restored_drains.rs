@@ -7,9 +7,9 @@
 //!   {"cluster":7,"member":12,"drains":[[null,"new power supply"],["web","upgrade"]]}
 //! ```
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::io;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
@@ -76,11 +76,11 @@ impl RestoredDrains {
     }
 
     pub fn save(&self, data_dir: &Path) -> io::Result<()> {
-Ok(record::DRAINS.file(data_dir).store(self)?)
+        Ok(record::DRAINS.file(data_dir).store(self)?)
     }
 
     pub(crate) fn read(data_dir: &Path) -> Option<RestoredDrains> {
-record::DRAINS.file(data_dir).load_if_intact()
+        record::DRAINS.file(data_dir).load_if_intact()
     }
 
     /// Stores the drains for this member, and retries until that succeeds.

@@ -32,9 +32,9 @@ use async_io::Timer;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
-use solder_cluster::board::record::{CheckedFile, WEAR};
 use solder_client::rpc;
 use solder_client::rpc::conditions::CARD_WEAR;
+use solder_cluster::board::record::{CheckedFile, WEAR};
 
 use crate::Api;
 
@@ -139,8 +139,8 @@ pub(crate) struct WearMeter {
 impl WearMeter {
     /// Continues the measurement that was saved in `data_dir`, unless it is missing or damaged.
     pub(crate) fn new(options: Options, data_dir: &Path) -> WearMeter {
-let file = WEAR.file(data_dir);
-let days = file.load_if_intact().unwrap_or_default();
+        let file = WEAR.file(data_dir);
+        let days = file.load_if_intact().unwrap_or_default();
 
         WearMeter {
             options,
@@ -186,7 +186,7 @@ let days = file.load_if_intact().unwrap_or_default();
             return;
         }
 
-let days = self.days.borrow().clone();
+        let days = self.days.borrow().clone();
         let file = self.file.clone();
         if let Err(error) = unblock(move || file.store(&days)).await {
             // A full or failing disk has its own condition.

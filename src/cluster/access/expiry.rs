@@ -51,13 +51,15 @@ impl Access {
     /// Background task that stores missing expiry dates, and deletes expired access tokens.
     pub(super) async fn expire_tokens(&self) {
         // These two steps block, so that they finish before the first request is served.
-clock::confirm_locally();
-match EXPIRED.file(&self.engine.options().data_dir).load::<Vec<String>>() {
-Ok(saved) => {
-self.mark_expired(saved.iter().flatten().filter_map(|hash| from_hex(hash)).collect());
-}
-Err(_) => self.suspend_expiring_tokens().await,
-}
+        clock::confirm_locally();
+        match EXPIRED.file(&self.engine.options().data_dir).load::<Vec<String>>() {
+            Ok(saved) => {
+                self.mark_expired(
+                    saved.iter().flatten().filter_map(|hash| from_hex(hash)).collect(),
+                );
+            }
+            Err(_) => self.suspend_expiring_tokens().await,
+        }
 
         loop {
             self.waiters.wait_until(|| self.has_expiring_tokens()).await;
@@ -111,16 +113,16 @@ Err(_) => self.suspend_expiring_tokens().await,
         has_changed
     }
 
-/// Without the list, any token with a lifetime may have expired. Only the cluster can tell.
-async fn suspend_expiring_tokens(&self) {
-self.cache.borrow_mut().has_lost_expiries = true;
-while self.engine.read_barrier().await.is_err() {
-Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
-}
+    /// Without the list, any token with a lifetime may have expired. Only the cluster can tell.
+    async fn suspend_expiring_tokens(&self) {
+        self.cache.borrow_mut().has_lost_expiries = true;
+        while self.engine.read_barrier().await.is_err() {
+            Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
+        }
 
-self.cache.borrow_mut().has_lost_expiries = false;
-self.save_expired().await;
-}
+        self.cache.borrow_mut().has_lost_expiries = false;
+        self.save_expired().await;
+    }
 
     /// Makes the expiry of tokens final on this board, whatever its clock shows later.
     async fn record_expired(&self) {
@@ -130,15 +132,15 @@ self.save_expired().await;
             .filter(|(_, token)| token.is_expired())
             .map(|(_, token)| token.access.hash)
             .collect();
-if self.mark_expired(hashes) {
-self.save_expired().await;
-}
-}
+        if self.mark_expired(hashes) {
+            self.save_expired().await;
+        }
+    }
 
-async fn save_expired(&self) {
-let hashes: Vec<String> = self.cache.borrow().expired().map(hex).collect();
-let file = EXPIRED.file(&self.engine.options().data_dir);
-if let Err(error) = unblock(move || file.store(&hashes)).await {
+    async fn save_expired(&self) {
+        let hashes: Vec<String> = self.cache.borrow().expired().map(hex).collect();
+        let file = EXPIRED.file(&self.engine.options().data_dir);
+        if let Err(error) = unblock(move || file.store(&hashes)).await {
             log::warn!("cannot save the list of expired access tokens: {error}");
         }
     }

@@ -47,8 +47,8 @@ pub(super) struct TokenCache {
     /// The hashes of the tokens that this board has found expired, oldest first. Loading such a
     /// token again does not give it a new lifetime.
     expired: VecDeque<[u8; 32]>,
-/// `expired` is incomplete, so every token with a lifetime is rejected.
-pub(super) has_lost_expiries: bool,
+    /// `expired` is incomplete, so every token with a lifetime is rejected.
+    pub(super) has_lost_expiries: bool,
     /// The value of `REVOKED_ROW`.
     pub(super) revoked: Option<Bytes>,
 }
@@ -90,8 +90,8 @@ impl TokenCache {
 
     fn unexpired_token(&self, name: &str) -> Option<&CachedToken> {
         let token = self.tokens.get(name)?;
-let may_be_expired = self.has_lost_expiries && !token.lease.is_none();
-(!token.is_expired() && !may_be_expired).then_some(token)
+        let may_be_expired = self.has_lost_expiries && !token.lease.is_none();
+        (!token.is_expired() && !may_be_expired).then_some(token)
     }
 
     /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this

@@ -88,7 +88,7 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
         return Err(OpenError::ForeignDirectory { path: path.to_owned(), file });
     }
 
-let dir = DataDir::new(path, lock(path)?);
+    let dir = DataDir::new(path, lock(path)?);
     if path.join(MEMBER_OLD).exists() && !has_data(path) {
         dir.clear()?;
     }
@@ -109,12 +109,12 @@ impl DataDir {
             }
             result => result?,
         };
-Ok(DataDir::new(path, lock))
-}
+        Ok(DataDir::new(path, lock))
+    }
 
-fn new(path: &Path, lock: FileLock) -> DataDir {
-let identity_file = Arc::new(RememberedFile::new(CheckedFile::at(path.join(MEMBER))));
-DataDir { path: path.to_owned(), identity_file, _lock: lock }
+    fn new(path: &Path, lock: FileLock) -> DataDir {
+        let identity_file = Arc::new(RememberedFile::new(CheckedFile::at(path.join(MEMBER))));
+        DataDir { path: path.to_owned(), identity_file, _lock: lock }
     }
 
     /// Removes the member with all its files except the lock, so that the board can join a cluster.
@@ -135,9 +135,11 @@ DataDir { path: path.to_owned(), identity_file, _lock: lock }
         for folder in [TLS, WAL, DB] {
             if_exists(fs::remove_dir_all(self.path.join(folder)))?;
         }
-for path in record::list(&self.path)? {
-if record::scope(&path) == Scope::Member { CheckedFile::at(self.path.join(path)).remove()?; }
-}
+        for path in record::list(&self.path)? {
+            if record::scope(&path) == Scope::Member {
+                CheckedFile::at(self.path.join(path)).remove()?;
+            }
+        }
         for file in DEVICES {
             if_exists(fs::remove_file(self.path.join(file)))?;
         }

@@ -59,8 +59,8 @@ pub(crate) enum Evidence {
 
 pub(crate) struct RepairLog {
     file: RememberedFile,
-/// The problem with a small file that this start could not read or repair.
-pub(crate) unrepaired_file: OnceLock<String>,
+    /// The problem with a small file that this start could not read or repair.
+    pub(crate) unrepaired_file: OnceLock<String>,
     database: PathBuf,
     record: Mutex<RepairRecord>,
     /// When this process last counted an event.
@@ -71,12 +71,19 @@ impl RepairLog {
     pub(crate) fn load(data_dir: &Path, incarnation: u64) -> RepairLog {
         let file = REPAIRS.file(data_dir);
         let incarnation = format!("{incarnation:x}");
-let record = file.load_if_intact::<RepairRecord>()
+        let record = file
+            .load_if_intact::<RepairRecord>()
             .filter(|record| record.incarnation == incarnation)
             .unwrap_or(RepairRecord { incarnation, ..RepairRecord::default() });
 
         let database = data_dir.join("db/data.mdb");
-        RepairLog { file: RememberedFile::new(file), unrepaired_file: OnceLock::new(), database, record: Mutex::new(record), counted_at: Mutex::default() }
+        RepairLog {
+            file: RememberedFile::new(file),
+            unrepaired_file: OnceLock::new(),
+            database,
+            record: Mutex::new(record),
+            counted_at: Mutex::default(),
+        }
     }
 
     pub(crate) fn get(&self) -> RepairRecord {
@@ -95,7 +102,7 @@ let record = file.load_if_intact::<RepairRecord>()
 
     /// Writes any changes, and returns whether they are durable. Blocks.
     pub(crate) fn save(&self) -> bool {
-self.file.save().inspect_err(|error| log::warn!("{error}")).is_ok()
+        self.file.save().inspect_err(|error| log::warn!("{error}")).is_ok()
     }
 
     pub(crate) fn on_store_damaged(&self, what: String, evidence: Evidence) {

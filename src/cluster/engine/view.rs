@@ -18,9 +18,9 @@ use solder_raft_store::raft::Node;
 
 use super::member_table::MemberTable;
 use super::{Engine, MemberMetrics};
-use crate::board::record::RememberedFile;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
+use crate::board::record::RememberedFile;
 use crate::board::repair_log::RepairLog;
 use crate::board::storage_failure::StorageFailure;
 use crate::threads::liveness::Liveness;

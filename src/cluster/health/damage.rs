@@ -55,10 +55,10 @@ impl Health {
     }
 
     fn file_condition(&self) -> Option<Condition> {
-if let Some(problem) = self.engine.repairs().unrepaired_file.get() {
-let fix = "check the disk, and restart Solder with `auto-repair = true`";
-return Some(STORAGE_DAMAGED.with(problem.clone(), fix));
-}
+        if let Some(problem) = self.engine.repairs().unrepaired_file.get() {
+            let fix = "check the disk, and restart Solder with `auto-repair = true`";
+            return Some(STORAGE_DAMAGED.with(problem.clone(), fix));
+        }
 
         let (path, fix) = self.damage.borrow().file.clone()?;
         let problem = format!("{path} is damaged or missing");

@@ -12,8 +12,8 @@ use solder_base::types::MemberRow;
 use solder_peer::PeerUrl;
 
 use super::Health;
-use crate::board::record::FORMER_CLUSTER;
 use crate::board::former_cluster::FormerCluster;
+use crate::board::record::FORMER_CLUSTER;
 
 /// The pause between searches. With the timeout of a search, it is below `FORMER_PEER_TTL`.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -29,10 +29,10 @@ const URLS_PER_SEARCH: usize = 8;
 impl Health {
     /// Never returns.
     pub(crate) async fn watch_former_peers(&self) {
-let file = FORMER_CLUSTER.file(&self.engine.options().data_dir);
-if let Some(former) = unblock(move || file.load_if_intact::<FormerCluster>()).await {
-Box::pin(self.search_until_rejoined(&former)).await;
-}
+        let file = FORMER_CLUSTER.file(&self.engine.options().data_dir);
+        if let Some(former) = unblock(move || file.load_if_intact::<FormerCluster>()).await {
+            Box::pin(self.search_until_rejoined(&former)).await;
+        }
         pending().await
     }
 

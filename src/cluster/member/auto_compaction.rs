@@ -36,25 +36,25 @@ struct SavedSamples {
 }
 
 fn store_id(engine: &Engine) -> String {
-let identity = engine.identity();
-format!("{}-{:x}", identity.cluster, identity.incarnation)
+    let identity = engine.identity();
+    format!("{}-{:x}", identity.cluster, identity.incarnation)
 }
 
 /// Returns no samples if the file is lost or belongs to another store.
 async fn load_samples(engine: &Engine) -> Vec<Sample> {
-let file = COMPACTION.file(&engine.options().data_dir);
-match unblock(move || file.load_if_intact::<SavedSamples>()).await {
-Some(saved) if saved.store == store_id(engine) => saved.samples,
-_ => Vec::new(),
-}
+    let file = COMPACTION.file(&engine.options().data_dir);
+    match unblock(move || file.load_if_intact::<SavedSamples>()).await {
+        Some(saved) if saved.store == store_id(engine) => saved.samples,
+        _ => Vec::new(),
+    }
 }
 
 async fn save_samples(engine: &Engine, samples: Vec<Sample>) {
-let file = COMPACTION.file(&engine.options().data_dir);
-let saved = SavedSamples { store: store_id(engine), samples };
-if let Err(error) = unblock(move || file.store(&saved)).await {
-log::warn!("{error}. A restart will delay automatic compaction");
-}
+    let file = COMPACTION.file(&engine.options().data_dir);
+    let saved = SavedSamples { store: store_id(engine), samples };
+    if let Err(error) = unblock(move || file.store(&saved)).await {
+        log::warn!("{error}. A restart will delay automatic compaction");
+    }
 }
 
 /// Compacts the store according to this member's setting. Never returns.

@@ -42,8 +42,8 @@ impl MaintenanceHandle<'_> {
         self.member.engine.defragment().await
     }
 
-pub fn data_dir(self) -> PathBuf {
-self.member.engine.options().data_dir.clone()
+    pub fn data_dir(self) -> PathBuf {
+        self.member.engine.options().data_dir.clone()
     }
 
     /// The current rows of the store's `members` table.

@@ -36,11 +36,11 @@ use super::open::open_disk;
 use super::storage::log_wal_findings;
 use crate::board::DeviceKeys;
 use crate::board::data_dir::{DataDir, lock_data_dir, random_id};
-use crate::board::record::FORMER_CLUSTER;
 use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore};
 use crate::board::options::Options;
+use crate::board::record::FORMER_CLUSTER;
 use crate::engine::member_table::MemberTable;
 
 /// What `solder recover` changes in addition. `--force-new-cluster` behaves as in etcd: it keeps
@@ -141,8 +141,8 @@ fn record_former_cluster(dir: &DataDir, store: &Store, me: NodeId) -> Result<(),
     let old = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
     let mut former = FormerCluster::default();
     former.add(&old.boards, me);
-let stored = FORMER_CLUSTER.file(dir.path()).store(&former);
-stored.map_err(|error| OpenError::io(dir.path(), "cannot be converted", error.into()))
+    let stored = FORMER_CLUSTER.file(dir.path()).store(&former);
+    stored.map_err(|error| OpenError::io(dir.path(), "cannot be converted", error.into()))
 }
 
 /// The commands that move access tokens to the new cluster, and delete invitations, pending device

@@ -16,7 +16,6 @@ use solder_base::types::{ClusterId, Command, Index, NodeId, Payload, ProcessStar
 use solder_raft_store::snapshot;
 use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 
-use crate::board::record;
 use crate::board::checksum_line::{Integrity, differs_by_one_bit};
 use crate::board::data_dir::{
     MEMBER, data_format, has_data, inspect_identity, lock_data_dir, random_id,
@@ -24,6 +23,7 @@ use crate::board::data_dir::{
 use crate::board::identity::{DATA_FORMAT, Identity};
 use crate::board::open_error::OpenError;
 use crate::board::options::Options;
+use crate::board::record;
 use crate::board::store_crashes::{in_store, keeps_crashing};
 use crate::engine::member_table::MemberTable;
 
@@ -48,7 +48,8 @@ pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
     if let Ok(Some((_, Integrity::Unknown))) = inspect_identity(&options.data_dir) {
         // An older version has run, which does not keep this copy up to date.
         let copy = record::ACCESS.file(dir.path());
-        copy.remove().map_err(|error| OpenError::io(dir.path(), "cannot be upgraded", error.into()))?;
+        copy.remove()
+            .map_err(|error| OpenError::io(dir.path(), "cannot be upgraded", error.into()))?;
     }
 
     // Look for damage first, because a new checksum would hide it. A repair raises the format too.

@@ -105,7 +105,7 @@ fn assemble<D: Disk + Send + 'static>(
     let member = identity.member;
     let repairs = Arc::new(RepairLog::load(dir.path(), identity.incarnation));
     record::check(dir.path(), &repairs, options.recovery.auto_repair);
-repairs.save();
+    repairs.save();
 
     let opener = Opener { options: &options, dir: &dir, identity: &identity, repairs: &repairs };
     let database = match backend {

@@ -19,11 +19,11 @@ use super::inherited::InheritedTokens;
 use super::lineage::{BackupRelation, ancestors_after_restore};
 use super::lost_tokens::LostTokens;
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
-use crate::board::record::FORMER_CLUSTER;
 use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
 use crate::board::options::{Bootstrap, Options};
+use crate::board::record::FORMER_CLUSTER;
 
 /// How the new cluster starts.
 #[derive(Clone, Copy, PartialEq, Eq)]

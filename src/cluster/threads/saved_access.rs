@@ -20,8 +20,8 @@ use solder_base::types::{Bytes, ClusterId, EntryId, Membership, NodeId, USERS_RO
 use solder_raft_store::store::{Store, StoreOutline};
 
 use super::token_feed::TokenRow;
-use crate::board::record::{ACCESS, RememberedFile};
 use crate::board::identity::Identity;
+use crate::board::record::{ACCESS, RememberedFile};
 
 /// Each member beyond this number delays a save by a second. The joins of a hundred boards then
 /// cost each board a few writes instead of hundreds.
@@ -44,7 +44,7 @@ impl AccessRules {
     /// Reads the file of a server that may be running.
     pub(crate) fn read(data_dir: &Path) -> Option<AccessRules> {
         let body = ACCESS.file(data_dir).read().ok()??;
-postcard::from_bytes(&BASE64_STANDARD.decode(body).ok()?).ok()
+        postcard::from_bytes(&BASE64_STANDARD.decode(body).ok()?).ok()
     }
 
     pub(crate) fn outline(&self) -> StoreOutline {

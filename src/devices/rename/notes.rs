@@ -12,8 +12,8 @@
 //! A device can be renamed again before step 3, so notes can form a chain, or a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::{io, iter};
 use std::path::{Path, PathBuf};
+use std::{io, iter};
 
 use solder_base::system::act_as_owner;
 use solder_cluster::board::record::RENAMED;
@@ -34,9 +34,11 @@ impl RenameNotes {
     pub fn read(data_dir: &Path) -> io::Result<RenameNotes> {
         let _owner = act_as_owner(data_dir)?;
         let mut renames = BTreeMap::new();
-for old in RENAMED.devices(data_dir)? {
-if let Some(new) = RENAMED.device_file(data_dir, &old).load_if_intact() { renames.insert(old, new); }
-}
+        for old in RENAMED.devices(data_dir)? {
+            if let Some(new) = RENAMED.device_file(data_dir, &old).load_if_intact() {
+                renames.insert(old, new);
+            }
+        }
         Ok(RenameNotes { data_dir: data_dir.to_owned(), renames })
     }
 
@@ -47,7 +49,7 @@ if let Some(new) = RENAMED.device_file(data_dir, &old).load_if_intact() { rename
             return Ok(());
         }
         let _owner = act_as_owner(&self.data_dir)?;
-RENAMED.device_file(&self.data_dir, old).store(&new)?;
+        RENAMED.device_file(&self.data_dir, old).store(&new)?;
 
         self.renames.insert(old.to_owned(), new.to_owned());
         Ok(())
@@ -97,8 +99,8 @@ RENAMED.device_file(&self.data_dir, old).store(&new)?;
 
     fn delete(&self, old: &str) -> io::Result<()> {
         let _owner = act_as_owner(&self.data_dir)?;
-Ok(RENAMED.device_file(&self.data_dir, old).remove()?)
-}
+        Ok(RENAMED.device_file(&self.data_dir, old).remove()?)
+    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ use solder_base::types::from_hex;
 use super::{CheckedFile, EXPIRED, WEAR};
 
 /// The current and the former path of each file that has moved.
-const MOVED: [(&str, &str); 2] = [(EXPIRED.path, "tls/expired-tokens"), (WEAR.path, "db/wear.json")];
+const MOVED: [(&str, &str); 2] =
+    [(EXPIRED.path, "tls/expired-tokens"), (WEAR.path, "db/wear.json")];
 
 /// Returns where the file `path` is, which is its former place until `check` has moved it.
 pub(super) fn locate(data_dir: &Path, path: &str) -> PathBuf {
@@ -25,7 +26,8 @@ pub(super) fn locate(data_dir: &Path, path: &str) -> PathBuf {
 /// Returns the body in the current format. Returns `None` if no version can have written `bytes`,
 /// for example because they are a current file whose first line is damaged.
 pub(super) fn convert(file: &CheckedFile, bytes: &[u8]) -> Option<String> {
-    let text = str::from_utf8(bytes).ok().filter(|text| !text.is_empty() && !text.starts_with('#'))?;
+    let text =
+        str::from_utf8(bytes).ok().filter(|text| !text.is_empty() && !text.starts_with('#'))?;
 
     let body = match file.path().file_name()?.to_str()? {
         "rules.json" => {

@@ -10,9 +10,9 @@ use solder_base::types::from_hex;
 use solder_peer::TlsIdentity;
 
 use super::error::JoinFileError;
-use crate::board::record::{CheckedFile, FileError};
 use crate::board::hardware::Hardware;
 use crate::board::options::Formation;
+use crate::board::record::{CheckedFile, FileError};
 
 const FILE: &str = "formation.toml";
 
@@ -40,11 +40,11 @@ impl FounderState {
         port: u16,
     ) -> Result<Option<FounderState>, JoinFileError> {
         let damaged = || JoinFileError::DamagedFormation { path: dir.join(FILE) };
-let saved = CheckedFile::at(dir.join(FILE)).load().map_err(|error| match error {
-FileError::Damaged { .. } => damaged(),
-error => error.into(),
-})?;
-let Some(FormationFile { token, secret, size }) = saved else { return Ok(None) };
+        let saved = CheckedFile::at(dir.join(FILE)).load().map_err(|error| match error {
+            FileError::Damaged { .. } => damaged(),
+            error => error.into(),
+        })?;
+        let Some(FormationFile { token, secret, size }) = saved else { return Ok(None) };
         let secret = from_hex(&secret).map(Secret::new).ok_or_else(damaged)?;
 
         let formation = Formation {

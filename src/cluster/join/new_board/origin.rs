@@ -24,8 +24,8 @@ use solder_base::types::hex;
 use solder_peer::PeerUrl;
 
 use super::error::JoinFileError;
-use crate::board::record::{CheckedFile, FileError};
 use crate::board::hardware::Hardware;
+use crate::board::record::{CheckedFile, FileError};
 use crate::join::RegisteredBoard;
 
 const FILE: &str = "origin.toml";
@@ -111,10 +111,10 @@ impl KeyOrigin {
     }
 
     fn read(dir: &Path) -> Result<KeyOrigin, JoinFileError> {
-match CheckedFile::at(dir.join(FILE)).load() {
-Err(FileError::Damaged { path }) => Err(JoinFileError::DamagedOrigin { path }),
-saved => Ok(saved?.unwrap_or_default()),
-}
+        match CheckedFile::at(dir.join(FILE)).load() {
+            Err(FileError::Damaged { path }) => Err(JoinFileError::DamagedOrigin { path }),
+            saved => Ok(saved?.unwrap_or_default()),
+        }
     }
 
     /// Whether the file was written on other hardware. Returns false if either hardware ID is
