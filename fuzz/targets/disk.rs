@@ -96,19 +96,12 @@ pub fn snapshot_stream(data: &[u8]) {
     let file = temp_dir.path().join("snapshot");
     fs::write(&file, bytes).unwrap();
     let verified = snapshot::verify(&file, false);
-    let dir = temp_dir.path().join("data");
     let restored = BlockReader::open(&file, false).and_then(|mut blocks| {
-        snapshot::restore(&mut blocks, &dir, &options(), fastrand::Rng::with_seed(1), |_| Ok(()))
+        snapshot::restore(&mut blocks, temp_dir.path(), &options(), fastrand::Rng::with_seed(1))
     });
-    match restored {
-        Ok(restored) => {
-            let summary = verified.expect("a snapshot that can be restored can be verified");
-            assert_eq!(
-                (restored.records, restored.revision),
-                (summary.total_keys, summary.revision)
-            );
-        }
-        Err(_) => assert!(!dir.exists(), "the failed restore left a directory"),
+    if let Ok(restored) = restored {
+        let summary = verified.expect("a snapshot that can be restored can be verified");
+        assert_eq!((restored.records, restored.revision), (summary.total_keys, summary.revision));
     }
 }
 

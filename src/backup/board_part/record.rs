@@ -4,25 +4,25 @@
 //! A restore adds `past/restored`, by which a repeated command recognizes its own work. The file
 //! has the backup's ID, and the `Stage` that was reached.
 
-use std::collections::{BTreeMap};
+use std::collections::BTreeMap;
+use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use solder_base::system::{if_exists, write_atomic};
-use solder_base::types::{hex};
+use solder_base::types::hex;
+use solder_cluster::board::record::{
+    self, BoardName, CheckedFile, FileError, RESTORED, SERVICES_FILE, Scope,
+};
 use solder_cluster::board::{self};
-use solder_cluster::board::record::{self, BoardName, SERVICES_FILE};
-use solder_cluster::member::{CaBackup};
-use solder_peer::{IdentityError};
-use solder_services::{add_saved_instances, saved_instance_ids};
+use solder_cluster::member::CaBackup;
 use solder_command::{CliError, CliResult, ErrorCode};
+use solder_peer::IdentityError;
+use solder_services::{add_saved_instances, saved_instance_ids};
 
-use super::entry::{read_regular_file};
-use crate::{data_dir};
-
-const STAGE_FILE: &str = "restored";
+use super::entry::read_regular_file;
+use crate::data_dir;
 
 #[derive(Serialize, Deserialize)]
 pub struct SavedRecord {
@@ -63,11 +63,11 @@ impl SavedRecord {
         };
 
         let mut files = BTreeMap::new();
-        for file in record::files(dir).map_err(|error| CliError::file(dir, &error))? {
-            let path = dir.join(&file);
-            let content = if_exists(read_regular_file(&path));
-            if let Some(content) = content.map_err(|error| CliError::file(&path, &error))? {
-                files.insert(file, String::from_utf8_lossy(&content).into_owned());
+        for file in record::list(dir).map_err(|error| CliError::file(dir, &error))? {
+            if record::scope(&file) == Scope::Backup
+                && let Some(content) = read_intact(dir, &file)?
+            {
+                files.insert(file, content);
             }
         }
 
@@ -110,10 +110,10 @@ impl SavedRecord {
             let path = dir.join(file);
             if file == Path::new(SERVICES_FILE) {
                 add_saved_instances(dir, saved.as_bytes())?;
+            } else if !record::is_checked(file) {
+                write_atomic(&path, saved).map_err(|error| CliError::file(&path, &error))?;
             } else {
-                let merged = merge_devices(saved, &path);
-                write_atomic(&path, merged.as_ref().unwrap_or(saved))
-                    .map_err(|error| CliError::file(&path, &error))?;
+                merge_file(&CheckedFile::at(path), saved).map_err(CliError::other)?;
             }
         }
         Ok(())
@@ -121,21 +121,38 @@ impl SavedRecord {
 
     /// How far this backup was restored in `dir`.
     pub fn stage(&self, dir: &Path) -> Option<Stage> {
-        let path = dir.join(record::DIR).join(STAGE_FILE);
-        let json = data_dir::inspect(dir, |_| read_regular_file(&path).ok())?;
-        let (id, stage): (String, Stage) = serde_json::from_slice(&json).ok()?;
+        let (id, stage): (String, Stage) =
+            data_dir::inspect(dir, |dir| RESTORED.file(dir).load_if_intact())?;
         (id == self.id).then_some(stage)
     }
 
     pub(super) fn set_stage(&self, dir: &Path, stage: Stage) -> io::Result<()> {
-        let json = serde_json::to_string(&(&self.id, stage))?;
-        write_atomic(&dir.join(record::DIR).join(STAGE_FILE), &json)
+        Ok(RESTORED.file(dir).store(&(&self.id, stage))?)
     }
 }
 
-/// Merges two JSON objects that have an entry for each device. The board's own entries are newer.
-fn merge_devices(saved: &str, current: &Path) -> Option<String> {
-    let mut merged: Map<String, Value> = serde_json::from_str(saved).ok()?;
-    merged.append(&mut serde_json::from_slice(&fs::read(current).ok()?).ok()?);
-    Some(Value::Object(merged).to_string())
+/// Leaves out a damaged file. The backup's store has the limits and overrides too.
+fn read_intact(dir: &Path, file: &Path) -> CliResult<Option<String>> {
+    let path = dir.join(file);
+    let bytes =
+        if_exists(read_regular_file(&path)).map_err(|error| CliError::file(&path, &error))?;
+    let Some(bytes) = bytes else { return Ok(None) };
+
+    if !record::is_checked(file) {
+        return Ok(Some(String::from_utf8_lossy(&bytes).into_owned()));
+    }
+    Ok(CheckedFile::at(path).decode(&bytes).ok().map(|body| record::with_checksum(&body)))
+}
+
+/// Writes the `saved` copy of a file. If it has an entry for each device, the board's own entries
+/// stay, because they are newer.
+fn merge_file(file: &CheckedFile, saved: &str) -> Result<(), FileError> {
+    // Older versions back up damaged files too.
+    let Ok(saved) = file.decode(saved.as_bytes()) else { return Ok(()) };
+    let Ok(mut entries) = serde_json::from_str::<Map<String, Value>>(&saved) else {
+        return file.write(&saved);
+    };
+
+    entries.append(&mut file.load_if_intact().unwrap_or_default());
+    file.store(&entries)
 }

@@ -18,26 +18,26 @@
 pub mod access;
 pub mod offline;
 
+use async_signal::Signals;
+use solder_base::system::act_as_owner;
 use solder_base::types::{AuthState, Revision};
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{InheritedTokens, Predecessor, RestoreConfig};
-use solder_config::{Settings, member_options};
-use async_signal::{Signals};
-use solder_base::system::{act_as_owner};
-use solder_cluster::{board};
-use solder_cluster::member::{CaBackup};
-use solder_raft_store::{snapshot};
-use solder_services::{saved_instance_ids};
 use solder_command::systemd::{Unit, poll};
 use solder_command::{CliError, CliResult, ErrorCode};
+use solder_config::{Settings, member_options};
+use solder_raft_store::snapshot;
+use solder_services::saved_instance_ids;
 
-use crate::tokens::{TokenPrompt};
-use crate::restore::access::{CurrentData, ChosenTokens, choose_auth, choose_tokens};
-use crate::file::{Backup};
-use crate::service::{Readiness, poll_serving};
-use crate::survey::{Survey, SurveyReport, original_board};
 use crate::board_part::{BoardPart, Installation};
 use crate::data_dir::{self, Replacement};
-use crate::{revision};
+use crate::file::Backup;
+use crate::restore::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
+use crate::revision;
+use crate::service::{Readiness, poll_serving};
+use crate::survey::{Survey, SurveyReport, original_board};
+use crate::tokens::TokenPrompt;
 
 /// Fails if the backup's board responds from another SD card.
 pub fn check_name_is_free(
@@ -60,7 +60,10 @@ pub fn check_name_is_free(
 
 /// The operator's choices, which `solder restore --help` describes.
 pub struct RestoreOptions {
-pub auth_from_backup: bool, pub keep_history: bool, pub bump_revision: Option<i64>, pub prompt: TokenPrompt,
+    pub auth_from_backup: bool,
+    pub keep_history: bool,
+    pub bump_revision: Option<i64>,
+    pub prompt: TokenPrompt,
 }
 
 pub struct RestoreAttempt<'a> {
@@ -76,7 +79,6 @@ pub struct RestoreAttempt<'a> {
     /// Set once the new data directory is in place. It can bring the old directory back.
     pub replacement: Option<Replacement>,
 }
-
 
 /// Who can access the restored cluster.
 struct Credentials {
@@ -95,11 +97,14 @@ struct NewData {
 }
 
 impl<'a> RestoreAttempt<'a> {
-
     /// Stops the service, builds and swaps in the new data directory, and waits for the server.
     /// Sets `self.replacement` as soon as there is something to roll back. `choice` names the
     /// access tokens to keep, if the operator has chosen already.
-    pub fn run(&mut self, choice: Option<String>, stop: &mut Signals) -> CliResult<RestoredBoard<'a>> {
+    pub fn run(
+        &mut self,
+        choice: Option<String>,
+        stop: &mut Signals,
+    ) -> CliResult<RestoredBoard<'a>> {
         self.unit.stop()?;
         if let Some(installation) = &mut self.installation {
             self.settings = installation.write_files()?.settings()?;
@@ -197,7 +202,8 @@ impl<'a> RestoreAttempt<'a> {
         let ca = if uses_invitations { ca } else { None };
 
         let keeps_certificate = ca.is_some() || self.settings.clients.client_tls.is_some();
-        let tokens = choose_tokens(self.backup, current, choice, keeps_certificate, self.options.prompt)?;
+        let tokens =
+            choose_tokens(self.backup, current, choice, keeps_certificate, self.options.prompt)?;
 
         let saved_auth = &self.backup.cluster.auth;
         let auth = if self.options.auth_from_backup {
@@ -248,7 +254,6 @@ impl<'a> RestoreAttempt<'a> {
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
             if let Some(installation) = &self.installation {
-                data_dir::copy_record(dir, new)?;
                 installation.write_record(new)?;
             }
             Ok(())
@@ -274,7 +279,6 @@ pub struct RestoredBoard<'a> {
     pub survey: SurveyReport,
 }
 
-
 /// What a restore started from, and what it created.
 pub struct RestoreOutcome<'a> {
     pub backup: &'a Backup,
@@ -289,5 +293,3 @@ pub struct RestoreOutcome<'a> {
     /// The IDs of the service instances that the new data directory defines.
     pub services: Vec<String>,
 }
-
-

@@ -10,11 +10,11 @@
 //!     services.toml  and past/: what the board keeps in any cluster: see `record`
 //!     console        a local client's one-time proof that it can write here: see `access`
 //!     tls/           this board's keys and certificates, if boards join by URL: see `solder_peer`
-//!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
+//!     solder.old-*/  earlier data, unless it has moved next to the directory: see `swap`
 //! ```
 //!
 //! The *incarnation* is the directory's random ID. A *swap* replaces the data file by file, as a
-//! restore does if the directory cannot be renamed.
+//! restore does.
 //!
 //! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete
 //! `member.toml`. The next start continues from there. `clear` first renames `member.toml` to
@@ -33,7 +33,6 @@ use std::sync::Arc;
 use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{ClusterId, NodeId, StartHistory};
 use solder_peer::read_uncached;
-use solder_raft_store::snapshot::clean_up_unfinished;
 use solder_raft_store::store::FileLock;
 
 use super::checksum_line::Integrity;
@@ -73,8 +72,7 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     create_data_dir(path)?;
     swap::settle_interrupted(path)?;
 
-    let is_usable = clean_up_unfinished(path, has_data(path));
-    if !is_usable {
+    if path.join(swap::UNFINISHED_RESTORE).exists() && !has_data(path) {
         return Err(OpenError::no_store(path, UnusableStore::InterruptedRestore));
     }
 

@@ -1,4 +1,5 @@
-//! Swaps the contents of a data directory that cannot be renamed, such as a mount point.
+//! Replaces the contents of a data directory. The directory itself stays, because it may be a mount
+//! point, or in a read-only parent.
 //!
 //! ```text
 //!   step                                                    after a power cut
@@ -8,6 +9,9 @@
 //!   4. DIR/replace.old is renamed to DIR/solder.old-DATE    the swap continues
 //!   5. the new files move to DIR                            the swap continues
 //! ```
+//!
+//! An empty directory has no steps 2 and 4. Its data is built in `DIR/restore.partial`, which keeps
+//! a server from starting with an empty store instead.
 //!
 //! `member.toml`, which holds the member's identity, leaves first and arrives last. A version that
 //! does not know these steps therefore rejects a half-swapped directory. `LOCK`, `lost+found`,
@@ -40,7 +44,7 @@ const OUTGOING: &str = "replace.old";
 const INCOMING: &str = "replace.new";
 
 /// What an interrupted `solder snapshot restore` leaves behind. It belongs to the old data.
-const UNFINISHED_RESTORE: &str = "restore.partial";
+pub const UNFINISHED_RESTORE: &str = "restore.partial";
 
 const BACKUP_STEM: &str = "solder";
 const BACKUP_SUFFIX: &str = ".old-";
@@ -66,6 +70,7 @@ impl ContentSwap {
         }
 
         let swap = ContentSwap { dir: dir.to_owned(), _locks: locks };
+        swap.adopt_older_restore()?;
         swap.settle()?;
         Ok(swap)
     }
@@ -91,10 +96,7 @@ impl ContentSwap {
     /// future path of the backup. After an error, the old data still applies. Call `settle` in both
     /// cases.
     pub fn commit(&self, source: &Path) -> io::Result<PathBuf> {
-        if !fs::symlink_metadata(source)?.is_dir() {
-            return Err(Errno::NOTDIR.into());
-        }
-        if_exists(fs::remove_file(source.join(LOCK)))?;
+        prepare_source(source)?;
         let new_names = list_member_last(source)?;
         crash_point("swap-filled");
 
@@ -117,6 +119,31 @@ impl ContentSwap {
         fs::rename(source, self.dir.join(INCOMING))?;
         crash_point("swap-committed");
         Ok(backup_path(&self.dir.join(BACKUP_STEM)))
+    }
+
+    /// Returns whether the directory has no data, and no files of an operator.
+    pub fn is_empty(&self) -> io::Result<bool> {
+        let is_ignored =
+            |name: &OsString| name == LOCK || name == LOST_AND_FOUND || name == UNFINISHED_RESTORE;
+        Ok(list_member_last(&self.dir)?.iter().all(is_ignored))
+    }
+
+    /// Like `commit`, for a directory without old data.
+    pub fn commit_first(&self, source: &Path) -> io::Result<()> {
+        prepare_source(source)?;
+        crash_point("swap-filled");
+        move_durably(source, &self.dir.join(INCOMING))
+    }
+
+    /// Versions before 0.5 commit a `snapshot restore` by filling the file `RESTORING`, and then
+    /// move the files out of `made`.
+    fn adopt_older_restore(&self) -> io::Result<()> {
+        let staging = self.dir.join(UNFINISHED_RESTORE);
+        if has_older_restore(&self.dir) && keep_only_directory(&staging)? {
+            if_exists(self.commit_first(&staging.join("made")))?;
+            fs::remove_dir_all(staging)?;
+        }
+        Ok(())
     }
 
     /// Completes a committed swap (steps 4 and 5), or reverts a swap that was not committed.
@@ -167,7 +194,7 @@ impl ContentSwap {
 /// before anything reads the directory.
 pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
     let exists = |name| fs::symlink_metadata(dir.join(name)).is_ok();
-    let is_committed = exists(INCOMING);
+    let is_committed = exists(INCOMING) || has_older_restore(dir);
     if !is_committed && !exists(OUTGOING) {
         return Ok(());
     }
@@ -185,7 +212,19 @@ pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Returns the incomplete data of an interrupted swap, if there is any. Only root can delete it.
+fn has_older_restore(dir: &Path) -> bool {
+    fs::metadata(dir.join(UNFINISHED_RESTORE).join("RESTORING")).is_ok_and(|file| file.len() > 0)
+}
+
+/// Rejects a link, and deletes a `LOCK` that would replace the locked file.
+fn prepare_source(source: &Path) -> io::Result<()> {
+    if !fs::symlink_metadata(source)?.is_dir() {
+        return Err(Errno::NOTDIR.into());
+    }
+    if_exists(fs::remove_file(source.join(LOCK))).map(drop)
+}
+
+/// Returns the incomplete data of an interrupted swap, if there is any.
 pub fn abandoned_scratch(dir: &Path) -> Option<PathBuf> {
     let scratch = dir.join(SCRATCH);
     scratch.exists().then_some(scratch)
@@ -212,20 +251,17 @@ pub fn has_backup(dir: &Path) -> bool {
     names.iter().any(|name| is_backup(&name.to_string_lossy()))
 }
 
-/// Returns an unused path of the form `STEM.old-DATE`.
+/// Returns an unused path of the form `STEM.old-DATE`, with a number if necessary.
 pub fn backup_path(stem: &Path) -> PathBuf {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let timestamp = format_utc(now.as_secs());
     let date = timestamp.split('T').next().unwrap_or_default();
-    unused_path(&with_suffix(stem, &format!("{BACKUP_SUFFIX}{date}")))
-}
+    let path = with_suffix(stem, &format!("{BACKUP_SUFFIX}{date}"));
 
-/// Returns `path`, with a number appended if it exists already.
-pub fn unused_path(path: &Path) -> PathBuf {
-    let mut candidate = path.to_owned();
+    let mut candidate = path.clone();
     let mut number = 2;
     while fs::symlink_metadata(&candidate).is_ok() {
-        candidate = with_suffix(path, &format!("-{number}"));
+        candidate = with_suffix(&path, &format!("-{number}"));
         number += 1;
     }
     candidate
@@ -261,6 +297,12 @@ fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
         io::Error::new(error.kind(), format!("cannot move {}: {error}", from.display()))
     })?;
 
+    // On FAT, only a sync of a file writes its size under the new name.
+    if fs::symlink_metadata(to)?.is_file()
+        && let Ok(file) = File::open(to)
+    {
+        file.sync_all()?;
+    }
     for path in [to, from] {
         if let Some(parent) = path.parent() {
             sync_directory(parent)?;

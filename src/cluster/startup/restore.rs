@@ -75,10 +75,10 @@ pub struct RestoreConfig<'a> {
     pub replaced: Option<(&'a ClusterSummary, BackupRelation)>,
 }
 
-/// Creates the data directory in `options`. It must be empty or not exist yet. `backup` describes
-/// the snapshot.
+/// Fills the directory in `options`, which must have no member. `backup` describes the snapshot.
 ///
-/// Fails if the snapshot is corrupt or the disk is full. A failed restore leaves nothing behind.
+/// Fails if the snapshot is corrupt or the disk is full. The directory is then incomplete, so it
+/// should be the scratch directory of a `swap`.
 pub fn restore(
     snapshot: &mut dyn BlockSource,
     backup: &ClusterSummary,
@@ -110,16 +110,16 @@ pub fn restore(
     let former = plan.former_cluster();
     let restore = plan.into_restore_options(&identity);
 
-    snapshot::restore(snapshot, &options.data_dir, &restore, fastrand::Rng::new(), |dir| {
-        write_identity(dir, identity)?;
-        if let Some(former) = former {
-            FORMER_CLUSTER.file(dir).store(&former)?;
-        }
-        if has_ca {
-            create_keys(&tls_dir(dir), config.ca).map_err(io::Error::other)?;
-        }
-        Ok(())
-    })
+    let dir = &options.data_dir;
+    let failed = |error| SnapshotError::io(dir, "cannot be initialized", error);
+    write_identity(dir, identity).map_err(failed)?;
+    if let Some(former) = former {
+        FORMER_CLUSTER.file(dir).store(&former).map_err(|error| failed(error.into()))?;
+    }
+    if has_ca {
+        create_keys(&tls_dir(dir), config.ca).map_err(|error| failed(io::Error::other(error)))?;
+    }
+    snapshot::restore(snapshot, dir, &restore, fastrand::Rng::new())
 }
 
 /// Returns whether the old cluster had a CA, and this board is configured to use one. The lost CA

@@ -55,7 +55,7 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    pub(super) fn io(path: &Path, what: &str, error: io::Error) -> SnapshotError {
+    pub fn io(path: &Path, what: &str, error: io::Error) -> SnapshotError {
         SnapshotError::Io { what: format!("{} {what}", path.display()), error }
     }
 }

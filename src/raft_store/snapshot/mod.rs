@@ -62,7 +62,6 @@ mod read;
 mod restore;
 mod salvage;
 mod source;
-mod staging;
 mod store_builder;
 mod write;
 
@@ -76,5 +75,4 @@ pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
 pub use restore::{RestoreOptions, RestoreReport, create_wal, restore};
 pub use salvage::{Salvage, entries_after};
 pub use source::BlockSource;
-pub use staging::clean_up_unfinished;
 pub use write::{SnapshotCursor, SnapshotScope, next_chunk};

@@ -1,8 +1,6 @@
 //! Restores a snapshot into a new data directory.
 //!
-//! The restore builds a database (`store_builder`) and a WAL that starts after it. It works in a
-//! staging directory, and the files only get their final names once everything is synced
-//! (`staging`).
+//! The restore builds a database (`store_builder`) and a WAL that starts after it.
 //!
 //! A restore creates a new cluster, which members of the old cluster must not mistake for theirs.
 //! It continues the snapshot's history and has the same users and roles. Alarms are dropped, since
@@ -11,7 +9,6 @@
 //! *Internal keys* hold the cluster's own data, such as access tokens and invitations. The caller
 //! may replace them, and the users, with newer ones.
 
-use std::io;
 use std::path::Path;
 
 use fastrand::Rng;
@@ -19,7 +16,6 @@ use solder_base::types::{
     Bugs, Bytes, ClusterId, EntryId, HardState, Index, Membership, NodeId, Revision,
 };
 
-use super::staging::{StagingDir, check_empty};
 use super::store_builder::fill_store;
 use super::{BlockSource, Head, InternalKeys, SnapshotError};
 use crate::store::LmdbOptions;
@@ -66,31 +62,21 @@ pub struct RestoreReport {
     pub records: u64,
 }
 
-/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`).
-/// `add_files` is called with the new, empty directory to add the caller's files. It must sync
-/// those files, but need not sync the directory.
+/// Creates `db` and `wal` in the existing directory `dir`. The caller must sync the directories, or
+/// delete them after an error.
 ///
-/// Fails if the snapshot is damaged or the disk is full. No data directory is created in that case.
+/// Fails if the snapshot is damaged or the disk is full.
 pub fn restore(
     snapshot: &mut dyn BlockSource,
     dir: &Path,
     options: &RestoreOptions,
     rng: Rng,
-    add_files: impl FnOnce(&Path) -> io::Result<()>,
 ) -> Result<RestoreReport, SnapshotError> {
     let head = snapshot.head()?;
     let options = &options.with_old_members_removed(&head, snapshot.path())?;
 
-    let dir_exists = check_empty(dir)?;
-    let staging = StagingDir::create(dir, dir_exists)?;
-    let staged = staging.data_dir();
-    add_files(&staged)
-        .map_err(|error| SnapshotError::io(&staged, "cannot be initialized", error))?;
-
-    let report = fill_store(snapshot, &head, &staged.join("db"), options)?;
-    add_wal(&staged.join("wal"), options, report.applied, rng)?;
-
-    staging.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;
+    let report = fill_store(snapshot, &head, &dir.join("db"), options)?;
+    add_wal(&dir.join("wal"), options, report.applied, rng)?;
     Ok(report)
 }
 

@@ -60,7 +60,7 @@ fn a_limit_outlasts_an_interrupted_restore() {
     let backup = save_backup(&shed, "backup");
     set_limit(&shed, &relays);
 
-    for step in ["exchange-filled", "exchange-done"] {
+    for step in ["swap-out-past", "swap-committed"] {
         let cli = shed.cli().current_dir(shed.dir()).env(CRASH_AT, step);
         assert_eq!(cli.run(["restore", &backup]).code, None);
         shed.systemctl("restart");

@@ -1,9 +1,8 @@
 //! `solder restore`, `solder recover` and `solder join --fresh` when the data directory is a
 //! separate partition. These tests need root to mount file systems.
 //!
-//! Solder usually builds the new data next to the data directory, and *exchanges* the two. A mount
-//! point cannot be renamed, so there Solder *swaps* the files one by one. It works in
-//! subdirectories called `replace.*`, and keeps the old data in `solder.old-*`.
+//! Solder *swaps* the files one by one. It works in subdirectories called `replace.*`. At a mount
+//! point, the old data stays in `solder.old-*`.
 //!
 //! A `Service` is a real server under a simulated systemd, whose data directory is `data`.
 
@@ -132,17 +131,6 @@ fn value_after_crash(service: &Service, backup: &str, step: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_crash_while_exchanging_directories_leaves_the_old_or_the_new_data() {
-    let (service, backup) = service_with_backup();
-
-    // The first crash point is after the new directory is complete, and the second is after the
-    // exchange.
-    assert_eq!(value_after_crash(&service, &backup, "exchange-filled"), "current");
-    assert_eq!(value_after_crash(&service, &backup, "exchange-done"), "restored");
-}
-
-#[test]
 #[ignore = "needs root"]
 fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
     let (service, backup) = service_with_backup();
@@ -267,7 +255,7 @@ fn root_restores_its_private_backup_on_another_users_partition() {
     partition.assert_clean_with_backups(1);
 }
 
-/// An interrupted `snapshot restore` leaves a marker that lists the files to delete next time.
+/// An older version's interrupted `snapshot restore` leaves a marker that lists files.
 #[test]
 fn snapshot_restore_does_not_delete_files_outside_the_data_directory() {
     let (service, backup) = service_with_backup();

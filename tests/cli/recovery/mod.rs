@@ -14,6 +14,7 @@ mod data_partition;
 mod full_backup;
 mod join_again;
 mod logins;
+mod new_directory;
 mod purge;
 mod recover;
 mod restore;

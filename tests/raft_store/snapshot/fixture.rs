@@ -184,8 +184,6 @@ pub(super) struct SnapshotFile {
     pub(super) path: PathBuf,
     /// The destination of a restore. It does not exist at first.
     pub(super) data_dir: PathBuf,
-    /// Where a restore builds the data directory, before it renames it to `data_dir`.
-    pub(super) staging_dir: PathBuf,
 }
 
 impl SnapshotFile {
@@ -198,8 +196,7 @@ impl SnapshotFile {
         let path = dir.path().join("snapshot");
         fs::write(&path, bytes).unwrap();
         let data_dir = dir.path().join("data");
-        let staging_dir = dir.path().join("data.partial");
-        SnapshotFile { dir, path, data_dir, staging_dir }
+        SnapshotFile { dir, path, data_dir }
     }
 
     /// Checks the whole file, including its SHA-256.
@@ -221,18 +218,7 @@ impl SnapshotFile {
         &self,
         options: &RestoreOptions,
     ) -> Result<RestoreReport, SnapshotError> {
-        // `restore` lets its caller add files to the new directory, before anything else is in it.
-        let add_member_file = |dir: &Path| {
-            assert_eq!(fs::read_dir(dir)?.count(), 0);
-            fs::write(dir.join("member.toml"), "member config")
-        };
-        restore(&mut self.reader()?, &self.data_dir, options, Rng::with_seed(1), add_member_file)
-    }
-
-    /// Checks that a failed restore has cleaned up after itself.
-    #[track_caller]
-    pub(super) fn assert_nothing_restored(&self) {
-        assert!(!self.data_dir.exists());
-        assert!(!self.staging_dir.exists());
+        fs::create_dir_all(&self.data_dir).unwrap();
+        restore(&mut self.reader()?, &self.data_dir, options, Rng::with_seed(1))
     }
 }

@@ -155,7 +155,6 @@ fn recognizes_an_etcd_snapshot() {
     let error = file.restore().unwrap_err();
 
     golden::assert_message("error", &redact_dir(&error, file.dir.path()));
-    file.assert_nothing_restored();
 }
 
 fn verify_without_hash(file: &SnapshotFile) -> Result<SnapshotSummary, SnapshotError> {

@@ -8,7 +8,6 @@ pub(crate) mod fixture;
 mod format;
 mod offline;
 mod restore;
-mod restore_dir;
 mod restore_wal;
 mod salvage;
 mod save;

@@ -139,11 +139,6 @@ pub fn is_checked(path: &Path) -> bool {
     Kind::of(path).is_some_and(|kind| kind.if_lost.is_some())
 }
 
-/// Lists the files of a full backup.
-pub fn files(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
-    Ok(list(data_dir)?.into_iter().filter(|path| scope(path) == Backup).collect())
-}
-
 /// Durably creates [`DIR`] if it is missing, and returns its path.
 pub fn create_dir(data_dir: &Path) -> io::Result<PathBuf> {
     let dir = data_dir.join(DIR);

@@ -1,28 +1,28 @@
 //! `solder join --from-backup`: gives this board the `board_part` of a full backup, and joins in
 //! the place of the backup's board, as `--replace` does. The backup's store is not restored.
 
-use std::path::{Path};
+use std::path::Path;
 
-use serde::{Serialize};
-use solder_client::rpc::{MemberRemoveRequest};
-use solder_cluster::{board};
-use solder_cluster::join::{JoinUrl};
-use solder_cluster::member::{CaBackup};
-use solder_config::{Settings};
+use serde::Serialize;
 use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport, Stage};
-use solder_backup::file::{Backup};
-use solder_backup::survey::{original_board};
-use solder_backup::service::{roll_back_board};
 use solder_backup::data_dir::{self, Replacement};
+use solder_backup::file::Backup;
+use solder_backup::service::roll_back_board;
+use solder_backup::survey::original_board;
+use solder_client::rpc::MemberRemoveRequest;
+use solder_cluster::board;
+use solder_cluster::join::JoinUrl;
+use solder_cluster::member::CaBackup;
+use solder_config::Settings;
 
-use super::config_file::{ConfigFiles};
+use super::config_file::ConfigFiles;
 use super::membership::{self, Membership};
 use super::wait::{self, Joined};
 use super::{JoinArgs, JoinReport, invitation, read_url};
-use crate::commands::cluster::snapshot::{reject_stdin};
+use crate::commands::cluster::restore::board_report;
+use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
-use crate::commands::cluster::restore::{board_report};
 
 /// What is left to do.
 #[derive(Clone, Copy, PartialEq, Serialize)]
@@ -233,10 +233,7 @@ impl JoinAttempt<'_> {
     fn join(&mut self, unit: &Unit, settings: &Settings) -> CliResult<Joined> {
         let dir = &settings.data_dir;
         if self.action == Action::Join {
-            board::swap::settle_interrupted(dir)?;
             self.replacement = Some(data_dir::replace(dir, unit.require_owner(dir)?, |new| {
-                data_dir::create_empty(new)?;
-                data_dir::copy_record(dir, new)?;
                 if let Some(ca) = &self.ca {
                     ca.hand_over_https_key(&board::tls_dir(new))?;
                 }

@@ -21,21 +21,21 @@ mod membership;
 mod url_cluster;
 mod wait;
 
-use std::path::{PathBuf};
+use std::path::PathBuf;
 
-use clap::{Args};
-use serde::{Serialize};
-use solder_cluster::{board};
-use solder_cluster::join::{Discovery, JoinUrl};
-use solder_config::{Settings};
-use solder_services::{RestoredDrains};
+use clap::Args;
+use serde::Serialize;
 use solder_backup::data_dir::{self, Replacement};
+use solder_cluster::board;
+use solder_cluster::join::{Discovery, JoinUrl};
+use solder_config::Settings;
+use solder_services::RestoredDrains;
 
-use self::config_file::{ConfigFiles};
-use self::error::{JoinError};
-use self::membership::{Membership};
-use self::wait::{Joined};
-use crate::support::{prompt};
+use self::config_file::ConfigFiles;
+use self::error::JoinError;
+use self::membership::Membership;
+use self::wait::Joined;
+use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
 
@@ -234,7 +234,6 @@ fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {
     let drains = data_dir::inspect(dir, RestoredDrains::from_data_dir);
 
     data_dir::replace(dir, owner, |new| {
-        data_dir::create_empty(new)?;
         if let Some(drains) = drains {
             drains.save(new).map_err(|error| CliError::file(new, &error))?;
         }

@@ -12,21 +12,22 @@ mod save;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde::{Serialize};
-use solder_base::types::{ClusterId, hex};
-use solder_cluster::{startup};
-use solder_config::{ConfigError, ConflictError, Settings, member_options};
-use solder_raft_store::snapshot::{self, SnapshotError};
-use solder_backup::board_part::{BoardPart};
+use serde::Serialize;
+use solder_backup::board_part::BoardPart;
+use solder_backup::ca_copy;
+use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use solder_backup::file::{Backup, reject_directory};
 use solder_backup::restore::{RestoreOutcome, offline};
-use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use solder_backup::{ca_copy};
+use solder_base::system::Owner;
+use solder_base::types::{ClusterId, hex};
+use solder_cluster::startup;
+use solder_config::{ConfigError, ConflictError, Settings, member_options};
+use solder_raft_store::snapshot::{self, SnapshotError};
 
-use self::salvage::{SnapshotSalvageArgs};
-use self::save::{SnapshotSaveArgs};
+use self::salvage::SnapshotSalvageArgs;
+use self::save::SnapshotSaveArgs;
+use super::restore::next_steps;
 use crate::{CliError, CliResult, Format, Output, Report, Response, Session};
-use super::restore::{next_steps};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -135,7 +136,6 @@ pub(crate) fn reject_stdin(file: &Path) -> CliResult {
     Ok(())
 }
 
-
 pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
     match command {
         SnapshotCommand::Save(args) => save::run(&args, session).await,
@@ -209,8 +209,18 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     let backup = Backup::read(&args.file, args.skip_hash_check)?;
     let ca = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
 
-let config = startup::RestoreConfig { ca: ca.as_ref(), bump_revision: args.bump_revision, mark_compacted: args.mark_compacted, ..startup::RestoreConfig::default() };
-let (restored, tokens) = offline::create_data_dir(&backup, &options, config)?;
+    let config = startup::RestoreConfig {
+        ca: ca.as_ref(),
+        bump_revision: args.bump_revision,
+        mark_compacted: args.mark_compacted,
+        ..startup::RestoreConfig::default()
+    };
+    let (restored, tokens) = offline::create_data_dir(&backup, &options, config)?;
+    if let Ok(Owner { uid, .. }) = Owner::of(&options.data_dir.join("db"))
+        && uid != rustix::process::getuid().as_raw()
+    {
+        errln!("The files belong to user {uid}, like their directory");
+    }
     let data_dir = options.data_dir.display().to_string();
     session.etcdctl_text_printer().print(&Restored { data_dir, revision: restored.revision.0 })?;
 
@@ -246,7 +256,9 @@ fn print_ca_status(snapshot: &Path, cluster: ClusterId) {
         return;
     }
 
-    match ca_copy::read_cluster(snapshot, cluster).and_then(|cluster| ca_copy::load(snapshot, &cluster)) {
+    match ca_copy::read_cluster(snapshot, cluster)
+        .and_then(|cluster| ca_copy::load(snapshot, &cluster))
+    {
         Ok(copy) => errln!(
             "{} contains the CA of the snapshot's cluster: SHA-256 {}",
             path.display(),
@@ -255,5 +267,3 @@ fn print_ca_status(snapshot: &Path, cluster: ClusterId) {
         Err(error) => errln!("{error}"),
     }
 }
-
-
