@@ -2,15 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use solder_base::types::{is_private};
+use solder_base::types::is_private;
 use solder_cluster::board::{self, Options};
-use solder_cluster::startup::{self, ClusterSummary, InheritedTokens, LostTokens, RestoreConfig, SnapshotOrigin};
-use solder_raft_store::snapshot::{self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract};
-use solder_services::{SERVICES_PREFIX};
-use solder_command::{CliError, CliResult, progress, ErrorCode};
+use solder_cluster::startup::{
+    self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin,
+};
+use solder_command::{CliError, CliResult, ErrorCode, progress};
+use solder_raft_store::snapshot::{
+    self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract,
+};
+use solder_services::SERVICES_PREFIX;
 
-use crate::{board_part, data_dir, rotation};
 use crate::etcd_snapshot::{EtcdSnapshot, HashCheck};
+use crate::{board_part, data_dir, rotation};
 
 /// A verified snapshot, with the parts that a restore decides on or reports.
 pub struct Backup {
@@ -59,15 +63,7 @@ impl Backup {
     /// The names of all access tokens at the time of the backup. A snapshot without the CA omits
     /// the tokens themselves, but still lists their names.
     pub fn token_names(&self) -> Vec<String> {
-        [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
-    }
-
-    /// The tokens that were valid or lost at the time of the backup.
-    pub fn unrevoked_tokens(&self) -> LostTokens {
-        let mut tokens = self.cluster.lost_tokens();
-        tokens.add(&self.tokens);
-        tokens.add_names(&snapshot::omitted_tokens(&self.contents.members), self.cluster.id);
-        tokens
+        [self.tokens.token_names(), self.cluster.omitted_tokens.clone()].concat()
     }
 
     /// Whether the backup lists this data directory's incarnation, which is its random ID.
@@ -128,5 +124,3 @@ pub fn reject_directory(path: &Path) -> CliResult {
     }
     Err(CliError::other(message).with_code(ErrorCode::InvalidInput))
 }
-
-

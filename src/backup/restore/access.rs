@@ -13,16 +13,17 @@
 //!
 //! Authentication is on if it is on in either the backup or the current data.
 //!
-//! A token is *undecided* if a restore has left it out although nobody revoked or rejected it, for
-//! example because a script could not prompt. The restored cluster records those tokens. Otherwise
-//! the next restore would find newer data without these tokens, and take them for revoked.
+//! A restore can leave out a token that nobody has revoked, for example because a script could not
+//! prompt. The restored cluster keeps such tokens in its [`TokenLedger`].
 
-use solder_base::{input};
+use solder_base::input;
 use solder_base::types::{AuthState, ROOT};
-use solder_cluster::startup::{BackupRelation, InheritedTokens, LostTokens, Predecessor};
+use solder_cluster::startup::{
+    BackupRelation, InheritedTokens, Predecessor, TokenLedger, TokenState,
+};
 use solder_command::{CliError, CliResult, ErrorCode};
 
-use crate::file::{Backup};
+use crate::file::Backup;
 use crate::tokens::{self, TokenPrompt};
 
 /// The data that a restore replaces.
@@ -76,10 +77,10 @@ pub fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> AuthStat
 /// The access tokens and invitations of the restored cluster.
 pub struct ChosenTokens {
     pub kept: InheritedTokens,
-    /// The backup's tokens that are left out, although they were not revoked or rejected.
-    pub undecided: Vec<String>,
-    /// All such tokens, including those that this backup lacks.
-    pub lost: LostTokens,
+    /// The tokens that are left out, although they were not revoked or rejected.
+    pub left_out: TokenLedger,
+    /// The backup has tokens that are left out only because the operator made no choice.
+    pub has_unchosen: bool,
 }
 
 /// Chooses the tokens and invitations. `choice` is the operator's selection of tokens (`all`,
@@ -90,30 +91,33 @@ pub fn choose_tokens(
     current: Option<&CurrentData>,
     choice: Option<String>,
     keeps_certificate: bool,
-prompt: TokenPrompt,
+    prompt: TokenPrompt,
 ) -> CliResult<ChosenTokens> {
     let newer = current.filter(|current| current.is_newer() && current.store.knows_tokens);
 
-    // Find the backup's tokens that may come back. A token that newer data lacks was revoked,
-    // unless that data lists it as undecided.
-    let mut undecided = match newer {
-        Some(newer) => newer.store.cluster.undecided_tokens(&backup.cluster, &backup.tokens),
-        None => backup.token_names(),
+    let (cluster, valid) = match newer {
+        Some(newer) => (&newer.store.cluster, &newer.store.inherited),
+        None => (&backup.cluster, &backup.tokens),
     };
-    let mut lost = unrevoked_tokens(backup, newer);
+    let mut ledger = cluster.left_out.with(valid);
     if !keeps_certificate {
         check_tokens_may_be_lost(backup, choice.as_deref())?;
-        return Ok(ChosenTokens { kept: InheritedTokens::default(), undecided, lost });
+        return Ok(ChosenTokens {
+            kept: InheritedTokens::default(),
+            left_out: ledger,
+            has_unchosen: false,
+        });
     }
 
-    // Collect the candidates: the most recent set of tokens, and the undecided tokens.
-    let mut kept = newer.map_or(&backup.tokens, |newer| &newer.store.inherited).clone();
-    kept.add_missing_tokens(&backup.tokens, &undecided);
+    // Collect the candidates: the most recent set of tokens, and the backup's unrevoked tokens.
+    let unrevoked = ledger.names(TokenState::Unrevoked, &backup.cluster, &backup.tokens);
+    let mut kept = valid.clone();
+    kept.add_missing_tokens(&backup.tokens, &unrevoked);
     // A backup without the CA has only their names, but the board may still have the tokens.
     if let Some(related) = current.filter(|current| current.is_related()) {
-        kept.add_missing_tokens(&related.store.inherited, &undecided);
+        kept.add_missing_tokens(&related.store.inherited, &unrevoked);
     }
-    add_doubtful_tokens(&mut kept, backup, &lost, choice.as_deref());
+    add_doubtful_tokens(&mut kept, backup, &ledger, choice.as_deref());
 
     // Keep the candidates that the operator selects. Without a selection, keep only tokens that are
     // known to be unrevoked. A full backup must not lock clients out, so the survey only warns.
@@ -129,19 +133,13 @@ prompt: TokenPrompt,
     kept.retain_tokens(&names);
 
     // An operator who made a selection has rejected the other offered tokens. Without a selection,
-    // whatever was left out stays undecided.
+    // whatever was left out stays in the ledger.
     let decided = if choice.is_some() { &offered } else { &names };
-    undecided.retain(|name| !decided.contains(name));
-    lost.remove(decided);
-    Ok(ChosenTokens { kept, undecided, lost })
-}
-
-/// The tokens that are lost unless this restore keeps or rejects them.
-fn unrevoked_tokens(backup: &Backup, newer: Option<&CurrentData>) -> LostTokens {
-    let Some(newer) = newer else { return backup.unrevoked_tokens() };
-    let mut tokens = newer.store.cluster.lost_tokens();
-    tokens.add(&newer.store.inherited);
-    tokens
+    ledger.remove(decided);
+    let is_unchosen = |name| unrevoked.contains(name) && !decided.contains(name);
+    let saved = backup.tokens.token_names();
+    let has_unchosen = saved.iter().any(is_unchosen);
+    Ok(ChosenTokens { kept, left_out: ledger, has_unchosen })
 }
 
 /// If only the name of a lost token is known, the backup's token may be its revoked predecessor. So
@@ -149,10 +147,11 @@ fn unrevoked_tokens(backup: &Backup, newer: Option<&CurrentData>) -> LostTokens 
 fn add_doubtful_tokens(
     kept: &mut InheritedTokens,
     backup: &Backup,
-    lost: &LostTokens,
+    ledger: &TokenLedger,
     choice: Option<&str>,
 ) {
-    let mut doubtful = lost.matching_names(&backup.tokens, backup.cluster.id);
+    let mut doubtful = ledger.names(TokenState::Doubtful, &backup.cluster, &backup.tokens);
+    doubtful.retain(|name| !backup.cluster.omitted_tokens.contains(name));
     let choice = input::unquote(choice.unwrap_or_default());
     let mut named = doubtful.clone();
     named.retain(|name| input::split_words(choice).any(|word| word == name));

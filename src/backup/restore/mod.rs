@@ -133,8 +133,7 @@ impl<'a> RestoreAttempt<'a> {
 
         let Credentials { ca, keeps_certificate, tokens, auth } = credentials;
         let backup = self.backup;
-        let has_unchosen_tokens = keeps_certificate
-            && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let has_unchosen_tokens = tokens.has_unchosen;
         let is_date_unconfirmed =
             raised.is_some() && self.is_alone() && revision::depends_on_unconfirmed_date(&survey);
         let outcome = RestoreOutcome {
@@ -230,8 +229,7 @@ impl<'a> RestoreAttempt<'a> {
             revision_in_id: raised,
             ca: ca.as_ref(),
             inherited: Some(&tokens.kept),
-            undecided_tokens: &tokens.undecided,
-            lost_tokens: Some(&tokens.lost),
+            left_out: Some(&tokens.left_out),
             auth: Some(auth),
             replaced: current.map(|current| (&current.store.cluster, current.relation)),
             ..RestoreConfig::default()

@@ -28,15 +28,12 @@ pub fn create_data_dir(
     let rewrites_tokens = config.ca.is_none() || was_restored_before;
 
     // Record that nobody revoked the dropped tokens, so that another restore may bring them back.
-    let undecided_tokens =
-        if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
-    let mut lost_tokens = backup.unrevoked_tokens();
-    lost_tokens.remove(&tokens.token_names());
+    let mut left_out = backup.cluster.left_out.with(&backup.tokens);
+    left_out.remove(&tokens.token_names());
 
     let restore_config = RestoreConfig {
         inherited: rewrites_tokens.then_some(&tokens),
-        undecided_tokens: &undecided_tokens,
-        lost_tokens: Some(&lost_tokens),
+        left_out: Some(&left_out),
         ..config
     };
     let restored = data_dir::create(&options.data_dir, |new| {

@@ -16,8 +16,8 @@
 //! The founder is stored in an extra row of the `members` table:
 //!
 //! ```text
-//! | 0    | 1 ..                                                   | since version 0.4     |
-//! | 0xff | postcard(founder, ancestors, backup, undecided_tokens) | postcard(lost_tokens) |
+//! | 0    | 1 ..                         | empty since 0.5         | since version 0.4  |
+//! | 0xff | postcard(founder, ancestors) | postcard(backup, names) | postcard(left_out) |
 //! ```
 //!
 //! The row is written when the store is created, and reaches other boards with their first copy of
@@ -30,10 +30,9 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::{
     AuthState, Bytes, ClusterId, ClusterRow, Error, Index, MemberRow, NodeId, USERS_ROW,
 };
-use solder_raft_store::snapshot::SnapshotExtract;
+use solder_raft_store::snapshot::{SnapshotExtract, omitted_tokens};
 
-use super::inherited::InheritedTokens;
-use super::lost_tokens::LostTokens;
+use super::token_ledger::TokenLedger;
 use crate::board::ids::derive_id;
 use crate::engine::opened::OpenedMember;
 use crate::member::Member;
@@ -56,15 +55,13 @@ pub(super) struct IdentityRow {
     /// before it. Each maps to the log index up to which that cluster's changes to users and tokens
     /// were inherited. `lineage` computes and compares them.
     pub(super) ancestors: BTreeMap<u64, Index>,
-    /// The fingerprint of the backup that this cluster was restored from.
-    pub(super) backup: Option<u64>,
-    /// The names of the backup's access tokens that the restore left out as a precaution, without
-    /// an operator's decision. A second restore of the same backup may bring them back.
-    pub(super) undecided_tokens: Vec<String>,
-    /// Identifies such tokens in other backups. Encoded separately, because older rows end here.
+    /// The unrevoked tokens that the restore has left out. Older rows end before this field.
     #[serde(skip)]
-    pub(super) lost_tokens: LostTokens,
+    pub(super) left_out: TokenLedger,
 }
+
+/// How versions before 0.5 list tokens that were left out: a backup's fingerprint, and their names.
+type NamesInBackup = (Option<u64>, Vec<String>);
 
 impl IdentityRow {
     pub(super) fn founded_by(incarnation: u64) -> IdentityRow {
@@ -72,7 +69,7 @@ impl IdentityRow {
     }
 
     pub(super) fn encode(&self) -> (NodeId, Bytes) {
-        let fields = (self, &self.lost_tokens);
+        let fields = (self, NamesInBackup::default(), &self.left_out);
         let bytes = postcard::to_io(&fields, vec![TAG]).expect("writing to a Vec cannot fail");
         (IDENTITY_ROW, bytes.into())
     }
@@ -85,7 +82,10 @@ impl IdentityRow {
     /// Ignores any fields that a newer version has appended.
     fn decode(bytes: &[u8]) -> Option<IdentityRow> {
         let (row, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[TAG])?).ok()?;
-        Some(IdentityRow { lost_tokens: postcard::from_bytes(rest).unwrap_or_default(), ..row })
+        let ((backup, names), rest): (NamesInBackup, _) = postcard::take_from_bytes(rest).ok()?;
+        let mut left_out: TokenLedger = postcard::from_bytes(rest).unwrap_or_default();
+        left_out.add_names(&names, backup.unwrap_or_default());
+        Some(IdentityRow { left_out, ..row })
     }
 }
 
@@ -101,6 +101,10 @@ pub struct ClusterSummary {
     /// If a restore has kept the certificate authority (CA) of the backup's cluster, the ID of that
     /// cluster. Otherwise 0.
     pub restored_from: ClusterId,
+    /// The unrevoked access tokens that the data lacks.
+    pub left_out: TokenLedger,
+    /// The tokens of which a plain snapshot has only the names.
+    pub omitted_tokens: Vec<String>,
     /// The index of the last log entry that the data includes.
     pub(super) applied: Index,
     /// `None` if several boards founded the cluster, or if an older version founded or restored it.
@@ -132,11 +136,22 @@ impl ClusterSummary {
                 }
             }
         }
+        if let Some(row) = &summary.identity_row {
+            summary.left_out = row.left_out.clone();
+        }
         summary
+    }
+
+    pub(super) fn omitting(mut self, names: Vec<String>) -> ClusterSummary {
+        for source in [self.id.0, self.fingerprint()] {
+            self.left_out.add_names(&names, source);
+        }
+        ClusterSummary { omitted_tokens: names, ..self }
     }
 
     pub fn from_snapshot(snapshot: &SnapshotExtract) -> ClusterSummary {
         ClusterSummary::new(snapshot.head.cluster, snapshot.head.applied.index, &snapshot.members)
+            .omitting(omitted_tokens(&snapshot.members))
     }
 
     /// The boards with their member IDs.
@@ -161,26 +176,6 @@ impl ClusterSummary {
     /// was just restored with a CA has not published its key yet.
     pub fn has_ca(&self) -> bool {
         self.restored_from != ClusterId(0) || self.boards.iter().any(|board| !board.key.is_empty())
-    }
-
-    /// The names of the backup's tokens (`saved`) that this cluster lacks, but has not revoked.
-    pub fn undecided_tokens(
-        &self,
-        backup: &ClusterSummary,
-        saved: &InheritedTokens,
-    ) -> Vec<String> {
-        let Some(row) = &self.identity_row else { return Vec::new() };
-        let mut names = BTreeSet::from_iter(row.lost_tokens.matching_secrets(saved));
-
-        // In any other backup, the same names could belong to revoked tokens.
-        if row.backup == Some(backup.fingerprint()) {
-            names.extend(row.undecided_tokens.iter().cloned());
-        }
-        names.into_iter().collect()
-    }
-
-    pub fn lost_tokens(&self) -> LostTokens {
-        self.identity_row.as_ref().map(|row| row.lost_tokens.clone()).unwrap_or_default()
     }
 
     /// A hash of the cluster and its log position, by which a backup is recognized later.

@@ -13,6 +13,7 @@ use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 use super::cluster_identity::ClusterSummary;
 use super::inherited::InheritedTokens;
 use super::lineage::BackupRelation;
+use super::token_ledger::TokenState;
 
 /// One board's copy of a cluster's data.
 #[derive(Clone)]
@@ -106,17 +107,10 @@ impl Predecessor {
             return;
         }
 
-        // An undecided token is missing, but nobody has revoked it.
-        let undecided = other.cluster.undecided_tokens(backup, saved_tokens);
-        self.inherited.retain_shared(&other.inherited, &undecided);
-
-        let mut unrevoked = saved_tokens.clone();
-        unrevoked.retain_shared(&other.inherited, &undecided);
-        let unrevoked = unrevoked.token_names();
-        if let Some(row) = &mut self.cluster.identity_row {
-            row.undecided_tokens.retain(|name| unrevoked.contains(name));
-            row.lost_tokens.retain_shared(&other.cluster.lost_tokens(), &other.inherited);
-        }
+        let left_out = &other.cluster.left_out;
+        let unrevoked = left_out.names(TokenState::Unrevoked, backup, saved_tokens);
+        self.inherited.retain_shared(&other.inherited, &unrevoked);
+        self.cluster.left_out.retain_shared(&left_out.with(&other.inherited), backup, saved_tokens);
     }
 }
 

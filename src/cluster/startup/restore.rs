@@ -17,7 +17,7 @@ use super::cluster_identity::{ClusterSummary, IdentityRow};
 use super::founding::{initial_identity, initial_membership, new_identity, restored_membership};
 use super::inherited::InheritedTokens;
 use super::lineage::{BackupRelation, ancestors_after_restore};
-use super::lost_tokens::LostTokens;
+use super::token_ledger::TokenLedger;
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
 use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
@@ -64,11 +64,8 @@ pub struct RestoreConfig<'a> {
     pub ca: Option<&'a CaBackup>,
     /// The access tokens and invitations for the new cluster. `None` keeps those in the snapshot.
     pub inherited: Option<&'a InheritedTokens>,
-    /// The names of the snapshot's access tokens that are left out as a precaution. They are
-    /// recorded, so that a second restore of this snapshot can bring them back.
-    pub undecided_tokens: &'a [String],
-    /// Lets a restore of another backup bring such tokens back too.
-    pub lost_tokens: Option<&'a LostTokens>,
+    /// The unrevoked tokens that the new cluster lacks. Another restore can bring them back.
+    pub left_out: Option<&'a TokenLedger>,
     /// The users and roles for the new cluster. `None` keeps those in the snapshot.
     pub auth: Option<&'a AuthState>,
     /// The newest data on this board or on a running member, and how it relates to the snapshot.
@@ -208,9 +205,7 @@ impl RestorePlan<'_> {
         let identity_row = IdentityRow {
             founder: (self.mode != Mode::Static).then_some(identity.incarnation),
             ancestors: ancestors_after_restore(self.backup, self.config.replaced),
-            backup: Some(self.backup.fingerprint()),
-            undecided_tokens: self.config.undecided_tokens.to_vec(),
-            lost_tokens: self.config.lost_tokens.cloned().unwrap_or_default(),
+            left_out: self.config.left_out.cloned().unwrap_or_default(),
         };
         rows.push(identity_row.encode());
         (membership, rows)
