@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use solder_base::input::{Rounding, format_duration};
 use solder_base::types::NodeId;
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
@@ -66,8 +67,8 @@ fn removal_reason(plan: &Planner<'_>, id: NodeId) -> String {
     }
 }
 
-/// Whether the leader reaches a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Whether the leader reaches a member. The order of the variants is part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Contact {
     Reachable,
     /// The leader was just elected, and has no answer yet.
@@ -76,12 +77,12 @@ pub enum Contact {
 }
 
 /// Why a member has its role.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleReason {
     pub id: NodeId,
     pub is_voter: bool,
     pub contact: Contact,
-    /// The sentence for users. Notes may be appended, but its beginning is part of the wire format
+    /// The sentence for users. Notes may be appended, but version 0.4 parses its beginning
     /// (see `replica::codec`).
     pub text: String,
 }

@@ -2,21 +2,19 @@
 //!
 //! Most variants are sent unchanged. The exceptions are the two *link messages*: the leader's
 //! request to try some peers (`LinkTest`), and a member's list of the peers that it cannot reach
-//! (`LinkReport`). For compatibility, both are disguised as a `Roles` response to request number 0,
-//! which no request has.
-//!
-//! `Roles` normally explains each member's role, as a list of `RoleReason`s. On the wire each is
-//! only an ID and a text, such as `(7, "voter: one of 3")`, so the list can carry other text too.
+//! (`LinkReport`). Both are sent as a response to request number 0, which no request has.
 //!
 //! ```text
-//! RoleReason   | id | text |     the text begins with the member's role and reachability
-//! LinkReport   Response number 0: Roles, with the reason for each broken link as its text
-//! LinkTest     Response number 0: Roles, not empty, with an empty text for each peer
+//! LinkReport   Response number 0: MemberTexts, with the reason for each broken link
+//! LinkTest     Response number 0: MemberTexts, not empty, with an empty text for each peer
 //! ```
 //!
 //! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor. Version 0.4
-//! sends and expects these encodings. It cannot decode `LastSlice`, which adds the store's lineage
-//! to the last chunk of a transfer (see `PeerMessage::downgrade_to_0_4`).
+//! sends and expects these encodings. It lacks two others (see `PeerMessage::downgrade_to_0_4`):
+//!
+//! - `LastSlice` adds the store's lineage to the last chunk of a transfer.
+//! - `Roles` has each member's role and reachability as fields. Version 0.4 uses `MemberTexts` with
+//!   sentences, such as `voter: not reached`.
 
 use std::borrow::Cow;
 
@@ -124,7 +122,13 @@ impl<'a> WireMessage<'a> {
                 PeerMessage::Request { from, to, number, request: request.into_owned() }
             }
             Self::Response { from, to, number, response } => match response.into_owned() {
-                PeerResponse::Roles(rows) if number == UNSOLICITED => decode_links(from, to, rows),
+                PeerResponse::MemberTexts(rows) if number == UNSOLICITED => {
+                    decode_links(from, to, rows)
+                }
+                PeerResponse::MemberTexts(rows) => {
+                    let response = PeerResponse::Roles(rows.into_iter().map(role_of_0_4).collect());
+                    PeerMessage::Response { from, to, number, response }
+                }
                 response => PeerMessage::Response { from, to, number, response },
             },
             Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
@@ -142,10 +146,19 @@ impl<'a> WireMessage<'a> {
 impl PeerMessage {
     /// Removes what version 0.4 cannot decode.
     pub fn downgrade_to_0_4(&mut self) {
-        if let PeerMessage::Transfer { message: TransferMessage::Slice(chunk), .. } = self
-            && let Some(tail) = &mut chunk.tail
-        {
-            tail.lineage = Lineage::default();
+        match self {
+            PeerMessage::Transfer { message: TransferMessage::Slice(chunk), .. } => {
+                if let Some(tail) = &mut chunk.tail {
+                    tail.lineage = Lineage::default();
+                }
+            }
+            PeerMessage::Response { response, .. } => {
+                if let PeerResponse::Roles(roles) = response {
+                    let texts = roles.drain(..).map(|role| (role.id, role.text)).collect();
+                    *response = PeerResponse::MemberTexts(texts);
+                }
+            }
+            _ => {}
         }
     }
 }
@@ -171,24 +184,22 @@ fn encode_links<'a>(
     to: NodeId,
     links: impl Iterator<Item = (NodeId, String)>,
 ) -> WireMessage<'a> {
-    let rows = links.map(|(id, text)| role_from_text(id, text)).collect();
-    let response = Cow::Owned(PeerResponse::Roles(rows));
+    let response = Cow::Owned(PeerResponse::MemberTexts(links.collect()));
     WireMessage::Response { from, to, number: UNSOLICITED, response }
 }
 
-fn decode_links(from: NodeId, to: NodeId, rows: Vec<RoleReason>) -> PeerMessage {
-    let is_test = !rows.is_empty() && rows.iter().all(|row| row.text.is_empty());
+fn decode_links(from: NodeId, to: NodeId, rows: Vec<(NodeId, String)>) -> PeerMessage {
+    let is_test = !rows.is_empty() && rows.iter().all(|(_, text)| text.is_empty());
     if is_test {
-        let peers = rows.iter().map(|row| row.id).collect();
+        let peers = rows.iter().map(|(id, _)| *id).collect();
         PeerMessage::LinkTest { from, to, peers }
     } else {
-        let broken = rows.into_iter().map(|row| (row.id, row.text)).collect();
-        PeerMessage::LinkReport { from, to, broken }
+        PeerMessage::LinkReport { from, to, broken: rows }
     }
 }
 
-/// Recovers the fields that the wire format carries only as the beginning of the text.
-fn role_from_text(id: NodeId, text: String) -> RoleReason {
+/// Recovers the fields that version 0.4 sends only as the beginning of the text.
+fn role_of_0_4((id, text): (NodeId, String)) -> RoleReason {
     let voter_state = text.strip_prefix("voter: ");
     let is_voter = voter_state.is_some();
 
@@ -212,19 +223,6 @@ impl<'de> Deserialize<'de> for PeerMessage {
     }
 }
 
-impl Serialize for RoleReason {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (self.id, &self.text).serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for RoleReason {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (id, text) = Deserialize::deserialize(deserializer)?;
-        Ok(role_from_text(id, text))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn link_messages_are_sent_as_unsolicited_roles() {
-        // Response, from, to, number, Roles, the number of rows, then each ID and text.
+    fn link_messages_are_sent_as_unsolicited_responses() {
+        // Response, from, to, number, MemberTexts, the number of rows, then each ID and text.
         let report = |broken| PeerMessage::LinkReport { from: FROM, to: TO, broken };
         assert_encoding(report(vec![]), &[3, 1, 2, 0, 4, 0]);
         assert_encoding(report(vec![(NodeId(7), "x".into())]), &[3, 1, 2, 0, 4, 1, 7, 1, b'x']);
@@ -252,7 +250,20 @@ mod tests {
     }
 
     #[test]
-    fn roles_are_sent_as_sentences() {
+    fn a_role_does_not_depend_on_its_text() {
+        let role = RoleReason {
+            id: NodeId(7),
+            is_voter: true,
+            contact: Contact::Unreachable,
+            text: "x".into(),
+        };
+        let response = PeerResponse::Roles(vec![role]);
+        let message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
+        assert_encoding(message, &[3, 1, 2, 9, 11, 1, 7, 1, 2, 1, b'x']);
+    }
+
+    #[test]
+    fn version_0_4_exchanges_roles_as_sentences() {
         let id = NodeId(7);
         let cases = [
             (RoleReason::without_autopilot(id, true, true), "voter: responding"),
@@ -262,9 +273,15 @@ mod tests {
 
         for (reason, text) in cases {
             let response = PeerResponse::Roles(vec![reason]);
-            let message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
+            let mut message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
             let head = [3, 1, 2, 9, 4, 1, 7, text.len() as u8];
-            assert_encoding(message, &[&head, text.as_bytes()].concat());
+            let bytes = [&head, text.as_bytes()].concat();
+
+            let received: PeerMessage = postcard::from_bytes(&bytes).expect("a valid message");
+            assert_eq!(format!("{received:?}"), format!("{message:?}"));
+
+            message.downgrade_to_0_4();
+            assert_eq!(postcard::to_stdvec(&message), Ok(bytes));
         }
     }
 

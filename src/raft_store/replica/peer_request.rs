@@ -52,8 +52,8 @@ pub enum PeerResponse {
     TimeLeft(Option<(i64, i64)>),
     /// In order of expiry.
     Leases(Vec<LeaseId>),
-    /// Ordered by member ID.
-    Roles(Vec<RoleReason>),
+    /// Exists only on the wire: `Roles` for version 0.4, and link messages (see `codec`).
+    MemberTexts(Vec<(NodeId, String)>),
     /// Tells whether the asked member has the key now.
     CaKey(bool),
     /// The user, and the auth revision at which the password was checked. `None`: the token is
@@ -64,6 +64,8 @@ pub enum PeerResponse {
     Conditions(String),
     HasRetention(bool),
     BoardCall(Result<String, BoardCallError>),
+    /// Ordered by member ID.
+    Roles(Vec<RoleReason>),
 }
 
 /// Why a `PeerRequest::BoardCall` got no response from its target. The messages omit the target's
