@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::ClusterId;
 
+use super::FileKind;
 use super::format::VERSION;
 use crate::store::{ReadError, StoreError};
 use crate::wal::WalError;
@@ -18,6 +19,9 @@ pub enum SnapshotError {
     /// The file is a snapshot or database of etcd, which needs another reader.
     #[error("{path} is an etcd snapshot. Import it with `solder snapshot restore`")]
     Etcd { path: PathBuf },
+    /// The file is not a snapshot at all.
+    #[error("{path} is {kind}")]
+    WrongFile { path: PathBuf, kind: FileKind },
     /// The reader of another format has rejected the file.
     #[error("{path} {reason}")]
     Import { path: PathBuf, reason: Box<dyn std::error::Error + Send + Sync> },

@@ -53,6 +53,7 @@
 
 pub mod envelope;
 mod error;
+mod file_kind;
 mod format;
 mod inspect;
 mod internal_keys;
@@ -66,6 +67,7 @@ mod store_builder;
 mod write;
 
 pub use error::SnapshotError;
+pub use file_kind::FileKind;
 pub use format::{Head, VERSION};
 pub use inspect::{SnapshotExtract, count_keys, extract, extract_with, read_prefix};
 pub use internal_keys::{InternalKey, InternalKeys};

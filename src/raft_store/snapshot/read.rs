@@ -5,7 +5,7 @@
 //! with the number of items. Each block's CRC continues the previous one.
 
 use std::fs::File;
-use std::io::{BufReader, ErrorKind, Read};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
@@ -16,7 +16,7 @@ use super::format::{
     BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem,
     SHA_BYTES, VERSION, decode_items, padding_bytes,
 };
-use super::{BlockSource, SnapshotError, envelope};
+use super::{BlockSource, FileKind, SnapshotError, envelope};
 use crate::store::RevRecord;
 use crate::wal::crc;
 
@@ -84,6 +84,7 @@ impl BlockReader {
             counts: Counts::default(),
         };
 
+        reader.check_kind()?;
         reader.read_preamble()?;
         Ok(reader)
     }
@@ -99,7 +100,7 @@ impl BlockReader {
             self.read_exact(&mut magic)?;
         }
         if magic != *MAGIC {
-            return Err(self.identify_foreign_file());
+            return Err(self.corrupt_at(0, "the snapshot header is missing"));
         }
 
         let mut version = [0; size_of::<u32>()];
@@ -111,18 +112,18 @@ impl BlockReader {
         }
     }
 
-    /// Returns the error for a file that does not start with `MAGIC`. It reads on to recognise an
-    /// etcd snapshot, which is a bbolt database: a page header, then bbolt's magic number.
-    fn identify_foreign_file(&mut self) -> SnapshotError {
-        const BBOLT_HEADER_BYTES: usize = 16;
-        const BBOLT_MAGIC: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
+    /// Fails if the file is recognizably something else. Consumes nothing.
+    fn check_kind(&mut self) -> Result<(), SnapshotError> {
+        let path = self.path.clone();
+        let start = self
+            .file
+            .fill_buf()
+            .map_err(|error| SnapshotError::io(&path, "cannot be read", error))?;
 
-        let mut rest = [0; BBOLT_HEADER_BYTES + BBOLT_MAGIC.len() - MAGIC.len()];
-        match self.read_exact(&mut rest) {
-            Ok(()) if rest.ends_with(&BBOLT_MAGIC) => {
-                SnapshotError::Etcd { path: self.path.clone() }
-            }
-            _ => self.corrupt_at(0, "the snapshot header is missing"),
+        match FileKind::of(start) {
+            Some(FileKind::Backup) | None => Ok(()),
+            Some(FileKind::Etcd) => Err(SnapshotError::Etcd { path }),
+            Some(kind) => Err(SnapshotError::WrongFile { path, kind }),
         }
     }
 

@@ -13,7 +13,7 @@
 use std::fs;
 
 use solder_base::types::{AlarmKind, Bytes, EntryId, Revision};
-use solder_raft_store::snapshot::{Block, SnapshotError, SnapshotSummary, verify};
+use solder_raft_store::snapshot::{Block, FileKind, SnapshotError, SnapshotSummary, verify};
 use test_support::{golden, repo_path};
 
 use super::fixture::{
@@ -171,7 +171,11 @@ fn without_padding_and_hash(bytes: &[u8]) -> &[u8] {
 /// Damage to the version number makes a file look like a newer format, so both errors count.
 #[track_caller]
 fn assert_invalid(result: Result<SnapshotSummary, SnapshotError>, case: &str) {
-    let is_invalid =
-        matches!(result, Err(SnapshotError::Corrupt { .. } | SnapshotError::Version { .. }));
+    let is_invalid = matches!(
+        result,
+        Err(SnapshotError::Corrupt { .. }
+            | SnapshotError::WrongFile { kind: FileKind::Empty, .. }
+            | SnapshotError::Version { .. })
+    );
     assert!(is_invalid, "{case}: {result:?}");
 }

@@ -17,6 +17,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
+use solder_backup::file::reject_directory;
 use solder_base::types::{Bytes, is_private};
 use solder_device_logic::controller::SavedState;
 use solder_device_logic::{DeviceName, KeyPart};
@@ -52,6 +53,7 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
     let stored = match (&args.backup, args.rev) {
         (Some(path), _) => {
             reject_stdin(path)?;
+            reject_directory(path)?;
             source::read_backup(path, &prefix)?
         }
         (None, Some(revision)) => {

@@ -8,12 +8,10 @@ use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use solder_base::input::{TextError, decode_text};
 use solder_base::types::Bytes;
+use solder_raft_store::snapshot::FileKind;
 use toml::Spanned;
 
 use super::{FORMAT, TextOrBase64, decode_base64, pasted};
-
-/// The start of a snapshot file.
-const SNAPSHOT_MAGIC: &[u8] = b"SolderSn";
 
 /// A complete file. Its entries are not validated yet, and may contain duplicates.
 pub(crate) struct ParsedFile {
@@ -34,6 +32,8 @@ pub(crate) enum ParseError {
     Empty,
     #[error("this is a backup. Convert it first with `solder export --backup FILE`")]
     Snapshot,
+    #[error("the file is {0}")]
+    Packed(FileKind),
     #[error("the file has no field `format`, so it is truncated or not from `solder export`")]
     NoFormat,
     #[error("the file has format {0}, but this version reads only format {FORMAT}. Upgrade Solder")]
@@ -75,8 +75,12 @@ struct Fields<Name> {
 struct Table<Name>(Vec<(Name, TextOrBase64)>);
 
 pub(crate) fn parse(bytes: &[u8]) -> Result<ParsedFile, ParseError> {
-    if bytes.starts_with(SNAPSHOT_MAGIC) {
-        return Err(ParseError::Snapshot);
+    match FileKind::of(bytes) {
+        Some(FileKind::Backup | FileKind::Etcd) => return Err(ParseError::Snapshot),
+        Some(
+            kind @ (FileKind::Compressed(_) | FileKind::Archive { .. } | FileKind::Encrypted(_)),
+        ) => return Err(ParseError::Packed(kind)),
+        _ => {}
     }
 
     let text = pasted::clean(&decode_text(bytes)?);
