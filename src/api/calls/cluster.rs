@@ -104,15 +104,14 @@ impl UnaryHandler for rpc::MemberEndRequest {
         // A member that removes itself stops soon afterwards, so it must do this before the
         // removal.
         if self.stolen && removes_itself {
-            invitations = invite::revoke_all(api, STOLEN_REASON).await?;
-            accesses = replace_ca(api).await?;
+            api.member.membership().check_removable(id).await.map_err(ApiError::from_write)?;
+            (invitations, accesses) = shut_out(api).await?;
         }
 
         let remaining = remove_member(api, id, self.stolen).await?;
 
         if self.stolen && !removes_itself {
-            invitations = invite::revoke_all(api, STOLEN_REASON).await?;
-            accesses = replace_ca(api).await?;
+            (invitations, accesses) = shut_out(api).await.map_err(|_| not_shut_out_error(id))?;
         }
 
         Ok(rpc::MemberEndResponse {
@@ -123,6 +122,20 @@ impl UnaryHandler for rpc::MemberEndRequest {
             accesses,
         })
     }
+}
+
+/// Revokes what a stolen SD card could use. Returns the affected invitations and access tokens.
+async fn shut_out(api: &Api) -> HandlerResult<(Vec<String>, Vec<String>)> {
+    let invitations = invite::revoke_all(api, STOLEN_REASON).await?;
+    Ok((invitations, replace_ca(api).await?))
+}
+
+fn not_shut_out_error(id: NodeId) -> ApiError {
+    let message = format!(
+        "the member was removed, but its SD card may still give access. Check `solder status`, \
+         then run `solder member remove {id} --stolen` again"
+    );
+    ApiError::new(Code::Unknown, message)
 }
 
 /// Returns the IDs of the open invitations, or an empty list if they cannot be read.

@@ -71,6 +71,11 @@ impl Engine {
         self.with_state(|state| state.on_removed(by));
     }
 
+    /// Waits until another member confirms that this one was removed.
+    pub(crate) async fn wait_until_removed(&self) {
+        self.wait_until(|| self.state().is_removed()).await;
+    }
+
     /// Records that a member was found at a URL other than the one in its row.
     pub(crate) fn add_url_hint(&self, id: NodeId, url: PeerUrl) {
         let is_new = self.with_state(|state| state.add_url_hint(id, url.clone()));

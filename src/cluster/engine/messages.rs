@@ -112,6 +112,8 @@ pub struct FatalError {
     pub message: String,
     /// The error will recur at every start until an operator follows the advice in the message.
     pub is_permanent: bool,
+    /// The cluster will never accept this board with its present data.
+    pub is_rejection: bool,
     /// This member was removed from the cluster.
     pub is_removal: bool,
 }
@@ -119,14 +121,18 @@ pub struct FatalError {
 impl FatalError {
     /// An error that a restart may cure.
     pub fn temporary(message: String) -> FatalError {
-        FatalError { message, is_permanent: false, is_removal: false }
+        FatalError { message, is_permanent: false, is_rejection: false, is_removal: false }
     }
 
     pub(crate) fn permanent(message: String) -> FatalError {
-        FatalError { message, is_permanent: true, is_removal: false }
+        FatalError { is_permanent: true, ..FatalError::temporary(message) }
+    }
+
+    pub(crate) fn rejection(message: String) -> FatalError {
+        FatalError { is_rejection: true, ..FatalError::permanent(message) }
     }
 
     pub(crate) fn removal(message: String) -> FatalError {
-        FatalError { is_removal: true, ..FatalError::permanent(message) }
+        FatalError { is_removal: true, ..FatalError::rejection(message) }
     }
 }

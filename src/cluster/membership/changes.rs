@@ -135,11 +135,26 @@ impl MembershipHandle<'_> {
 
     /// Removes a member. Returns the remaining members.
     pub async fn remove(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
-        self.check_exists(id).await?;
-        self.check_removal(id)?;
+        self.check_removable(id).await?;
 
-        self.change_members(MembershipChange::Remove(id), Bytes::default()).await?;
-        Ok(self.local_members())
+        let removal = self.change_members(MembershipChange::Remove(id), Bytes::default());
+        if id == self.engine.id() {
+            // The leader sends a removed member no more entries, so this member may never apply its
+            // own removal. It learns the outcome when the others close their connections.
+            future::or(returning(self.engine.wait_until_removed(), Ok(())), removal).await?;
+        } else {
+            removal.await?;
+        }
+
+        let mut remaining = self.local_members();
+        remaining.retain(|member| member.id != id);
+        Ok(remaining)
+    }
+
+    /// Makes the checks of `remove`, and changes nothing.
+    pub async fn check_removable(self, id: NodeId) -> Result<(), Error> {
+        self.check_exists(id).await?;
+        self.check_removal(id)
     }
 
     /// Makes a learner a voter. Returns all members.

@@ -27,11 +27,11 @@ pub(super) struct Removal {
 impl EngineState {
     /// Called when a member's table lists this one as removed.
     pub(crate) fn on_removed(&mut self, peer: NodeId) {
-        if self.peers.removal.is_some() {
+        if self.is_removed() {
             return;
         }
 
-        // `solder join` (also in released versions) matches "was removed from the cluster".
+        // An older `solder join` matches "was removed from the cluster".
         let me = self.id();
         let error = FatalError::removal(format!(
             "member {me} was removed from the cluster, according to member {peer}. To bring this \
@@ -39,6 +39,11 @@ impl EngineState {
             self.rejoin_advice()
         ));
         self.peers.removal = Some(Removal { noticed_at: Instant::now(), error });
+    }
+
+    /// Whether another member has confirmed that this one was removed.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.peers.removal.is_some()
     }
 
     /// Stops a removed member after a delay, so that the client that requested the removal receives
@@ -94,9 +99,9 @@ impl EngineState {
     pub(super) fn lost_data_error(&self, peer: NodeId) -> FatalError {
         let me = self.id();
 
-        // `solder join` (also in released versions) matches "has already been bootstrapped" and
+        // An older `solder join` matches "has already been bootstrapped" and
         // "--fresh".
-        FatalError::permanent(format!(
+        FatalError::rejection(format!(
             "member {me} has already been bootstrapped with different data, according to member \
              {peer}. This board has lost the record of its votes, so it must not rejoin under its \
              old ID. Run `solder member remove {me}`. Then empty this board's data directory \
