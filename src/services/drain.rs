@@ -3,6 +3,7 @@
 //! ```text
 //!   /_solder/drains/MEMBER       the reason for draining the whole board
 //!   /_solder/drains/MEMBER/ID    the reason for draining one instance
+//!   /_solder/drained/MEMBER      the name of a member that is or was drained (`drain_handover`)
 //! ```
 //!
 //! The keys have no lease, so any board can drain an offline board, and a drain survives reboots.
@@ -22,6 +23,7 @@ use solder_raft_store::store::RevRecord;
 use super::names::{decode_id, encode_id, parse_member};
 
 pub(super) const DRAINS_PREFIX: &str = "/_solder/drains/";
+pub(super) const NAMES_PREFIX: &str = "/_solder/drained/";
 
 /// The reason is published with each drained instance, whose size is limited.
 pub(super) const REASON_BYTES_MAX: usize = 200;
@@ -71,7 +73,7 @@ impl DrainTarget {
         }
     }
 
-    fn key(&self) -> Bytes {
+    pub(super) fn key(&self) -> Bytes {
         let key = match &self.id {
             Some(id) => format!("{DRAINS_PREFIX}{}/{}", self.member, encode_id(id)),
             None => format!("{DRAINS_PREFIX}{}", self.member),
@@ -85,18 +87,30 @@ impl DrainTarget {
         let range = KeyRange::single(self.key());
         let value = reason.map(|reason| Bytes::from(reason.as_bytes()));
 
-        let stored = cluster.read_hidden(range.clone()).await?;
+        let stored = cluster.read_hidden(range).await?;
         if stored.first().map(|row| &row.value) == value.as_ref() {
             return Ok(());
         }
 
-        let operation = match value {
-            Some(value) => {
-                TxnOp::Put(PutRequest { key: self.key(), value, ..PutRequest::default() })
-            }
-            None => TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false }),
-        };
-        cluster.write_hidden(vec![operation]).await
+        let mut operations = vec![set_key(self.key(), reason)];
+        if let Some(name) = cluster.named_members().get(&self.member) {
+            operations.push(set_key(name_key(self.member), Some(name)));
+        }
+        cluster.write_hidden(operations).await
+    }
+}
+
+pub(super) fn name_key(member: NodeId) -> Bytes {
+    format!("{NAMES_PREFIX}{member}").into_bytes().into()
+}
+
+/// Writes the key, or deletes it if there is no value.
+pub(super) fn set_key(key: Bytes, value: Option<&str>) -> TxnOp {
+    match value {
+        Some(value) => TxnOp::Put(PutRequest { key, value: value.into(), ..PutRequest::default() }),
+        None => {
+            TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false })
+        }
     }
 }
 

@@ -24,6 +24,7 @@ pub mod consul;
 mod definition;
 pub mod dns;
 mod drain;
+mod drain_handover;
 mod handle;
 mod instance;
 mod names;
@@ -57,7 +58,8 @@ pub use self::saved::{
 };
 pub use self::settings::ServiceSettings;
 pub use self::singletons::{
-    SINGLETON_DROP_IN, UNITS_DIR, SingletonHolder, SingletonKeys, SingletonState, singletons, singletons_on,
+    SINGLETON_DROP_IN, SingletonHolder, SingletonKeys, SingletonState, UNITS_DIR, singletons,
+    singletons_on,
 };
 
 /// Ends the first line of the response to `PUT /services/NAME` if the instance already had that

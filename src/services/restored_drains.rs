@@ -1,37 +1,30 @@
 //! The file `past/drains.json`, which passes a board's drains to its next member.
 //!
-//! A drain is stored under a member ID, and a restored or replaced board has a new ID. Before that
-//! board publishes any service, it stores the drains under its new ID, and deletes the file.
+//! `drain_handover` stores these drains unless the cluster knows better, and deletes the file.
 //!
 //! ```text
 //!   {"cluster":7,"member":12,"drains":[[null,"new power supply"],["web","upgrade"]]}
 //! ```
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
-use async_io::Timer;
 use serde::{Deserialize, Serialize};
-use solder_base::blocking::unblock;
-use solder_base::types::{ClusterId, Error, KeyRange, NodeId};
+use solder_base::types::{ClusterId, NodeId};
 use solder_cluster::board::{self, record};
-use solder_cluster::member::Cluster;
 use solder_cluster::startup::replay_whole_wal;
 use solder_raft_store::snapshot::{self, InternalKey, InternalKeys};
 use solder_raft_store::store::RevRecord;
 
-use crate::drain::{DRAINS_PREFIX, DrainTable, DrainTarget};
-
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+use crate::drain::{DrainTable, DrainTarget};
 
 /// The drains that a member had.
 #[derive(Serialize, Deserialize)]
 pub struct RestoredDrains {
-    cluster: u64,
-    member: u64,
+    pub(crate) cluster: u64,
+    pub(crate) member: u64,
     /// The instance, or `None` for the whole board, and the reason.
-    drains: Vec<(Option<String>, String)>,
+    pub(crate) drains: Vec<(Option<String>, String)>,
 }
 
 impl RestoredDrains {
@@ -81,36 +74,6 @@ impl RestoredDrains {
 
     pub(crate) fn read(data_dir: &Path) -> Option<RestoredDrains> {
         record::DRAINS.file(data_dir).load_if_intact()
-    }
-
-    /// Stores the drains for this member, and retries until that succeeds.
-    pub(crate) async fn adopt(self, cluster: Cluster, data_dir: PathBuf) {
-        let is_same_cluster = board::cluster(&data_dir).is_ok_and(|id| id.0 == self.cluster);
-        while let Err(error) = self.store(&cluster, is_same_cluster).await {
-            log::debug!("cannot restore this board's drains yet: {error}");
-            Timer::after(RETRY_DELAY).await;
-        }
-
-        if let Err(error) = unblock(move || record::DRAINS.file(&data_dir).remove()).await {
-            log::warn!("{error}. Its drains return at the next start");
-        }
-    }
-
-    async fn store(&self, cluster: &Cluster, is_same_cluster: bool) -> Result<(), Error> {
-        cluster.read_barrier().await?;
-
-        // A cluster that has kept running knows which drains began or ended after the backup.
-        let drains = if is_same_cluster {
-            let keys = cluster.read_hidden(KeyRange::prefix(DRAINS_PREFIX.as_bytes())).await?;
-            RestoredDrains::select(ClusterId(self.cluster), NodeId(self.member), &keys).drains
-        } else {
-            self.drains.clone()
-        };
-
-        for (id, reason) in drains {
-            DrainTarget { member: cluster.id(), id }.write(cluster, Some(&reason)).await?;
-        }
-        Ok(())
     }
 }
 

@@ -13,7 +13,7 @@ use solder_base::signal::{Job, finished, returning};
 use solder_cluster::member::Cluster;
 
 use super::INSTANCES_MAX;
-use crate::{OwnDrains, RestoredDrains};
+use crate::{OwnDrains, drain_handover};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -24,27 +24,26 @@ pub(super) struct Drains {
     pub(super) is_read: bool,
     to_forget: BTreeSet<String>,
     forgetting: Option<Job<()>>,
-    /// Stores the drains from a backup, before `own` is read.
-    restoring: Option<Job<()>>,
+    /// Takes over the drains of the board's former member, before `own` is read.
+    handover: Option<Job<()>>,
 }
 
 impl Drains {
     pub(super) fn new(cluster: Cluster, data_dir: &Path) -> Drains {
-        let restoring = RestoredDrains::read(data_dir)
-            .map(|drains| Box::pin(drains.adopt(cluster.clone(), data_dir.to_owned())) as Job<()>);
+        let handover: Job<()> = Box::pin(drain_handover::run(cluster.clone(), data_dir.to_owned()));
         Drains {
             own: OwnDrains::new(cluster.clone()),
             cluster,
             is_read: false,
             to_forget: BTreeSet::new(),
             forgetting: None,
-            restoring,
+            handover: Some(handover),
         }
     }
 
     /// Whether there is nothing to follow or to store yet.
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_read && self.restoring.is_none()
+        !self.is_read && self.handover.is_none()
     }
 
     pub(super) fn forget(&mut self, id: &str) {
@@ -56,8 +55,9 @@ impl Drains {
 
     /// Waits until the drains may have changed, and meanwhile works on the deletions. Cancel-safe.
     pub(super) async fn changed(&mut self) {
-        if self.restoring.is_some() {
-            finished(&mut self.restoring).await;
+        if self.handover.is_some() {
+            // A board without services is idle again afterwards.
+            return finished(&mut self.handover).await;
         }
 
         loop {

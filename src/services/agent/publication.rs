@@ -180,7 +180,7 @@ impl Publication {
 
     /// Waits until `update` may have work. Cancel-safe.
     pub(super) async fn wait(&mut self) {
-        // A board that has never had a service reads and watches nothing.
+        // A board that has never had a service watches nothing.
         if !self.has_instances && self.drains.is_idle() && self.publisher.is_idle(&self.desired) {
             return pending().await;
         }
