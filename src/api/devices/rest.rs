@@ -22,7 +22,7 @@ use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
 use solder_device_logic::Overview;
-use solder_devices::{Command, IfOffline, sensor_names};
+use solder_devices::{Command, IfOffline, ReplyState, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};
 
 use super::target::{CommandTarget, DETAILS_TIMEOUT, resolve_name};
@@ -157,6 +157,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         "state": reply.state.to_string(),
         "shared": reply.is_replicated,
         "quorum": api.member.health().is_current(),
+        "pending": matches!(reply.state, ReplyState::Waiting { .. }),
         "pulsed": is_pulse(&target, &command),
         "notes": notes,
     });

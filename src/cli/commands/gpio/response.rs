@@ -42,9 +42,8 @@ impl CommandResponse {
         let state = json["state"].as_str().unwrap_or_default().to_owned();
 
         CommandResponse {
-            // Released servers have no field for a waiting command, and report it only in the
-            // state.
-            pending: state.contains(" once "),
+            // Version 0.4 reports a waiting command only in the state.
+            pending: json["pending"].as_bool().unwrap_or_else(|| state.contains(" once ")),
             unit: json["unit"].as_str().map(str::to_owned),
             pulsed: json["pulsed"] == true,
             shared: json["shared"] != false,

@@ -229,6 +229,7 @@ pub(super) fn command_result_schema() -> Value {
         "shared": boolean()
             .doc("The cluster has the new state. Otherwise only the device's board has it."),
         "quorum": boolean().doc("The responding board receives the cluster's changes."),
+        "pending": boolean().doc("The command is stored until the device's board is back."),
         "pulsed": boolean().doc("The output is momentary, and the command triggered it."),
         "control": schema_ref("OutputControl"),
         "notes": notes_schema(),

@@ -33,11 +33,6 @@ impl OutputLine {
     pub(super) fn is_routine(&self) -> bool {
         matches!(self.text.split(' ').nth(1), Some("debug" | "info" | "warn"))
     }
-
-    /// Whether the member reports that it has started to serve.
-    pub(super) fn reports_serving(&self) -> bool {
-        self.text.contains("serving clients at")
-    }
 }
 
 /// A member's `solder serve` process, which is killed when this is dropped.

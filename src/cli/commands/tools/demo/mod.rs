@@ -88,8 +88,8 @@ struct DemoCluster {
     printer: Printer,
     use_colours: bool,
     is_verbose: bool,
-    /// How many members have reported that they serve.
-    serving: usize,
+    /// Waits until all members serve.
+    startup: Option<Job<()>>,
     /// The index of the member that was killed at the request of the web UI.
     cut_off: Option<usize>,
     /// The pending poll for the name of the member that the web UI wants to cut off.
@@ -99,6 +99,8 @@ struct DemoCluster {
 /// An event of the main loop.
 enum DemoEvent {
     Output(OutputLine),
+    /// All members serve clients.
+    Started,
     /// The name of the member that should be cut off: empty for no member, and `None` if unknown.
     CutOffPolled(Option<String>),
     StopSignal,
@@ -129,7 +131,7 @@ impl DemoCluster {
             printer,
             use_colours: io::stdout().is_terminal() && colours_allowed,
             is_verbose,
-            serving: 0,
+            startup: None,
             cut_off: None,
             cut_off_poll: None,
         }
@@ -141,9 +143,13 @@ impl DemoCluster {
             self.announce("Starting the demo. To see the members' logs, run it with --verbose.")?;
         }
 
+        let urls = (0..self.members.len()).map(|index| layout.client_url(index)).collect();
+        self.startup = Some(Box::pin(web_ui::wait_until_serving(urls)));
+
         while self.members.iter().any(MemberProcess::is_running) {
             match self.next_event(&mut signals).await {
-                DemoEvent::Output(line) => self.handle_output(layout, &line)?,
+                DemoEvent::Output(line) => self.print(&line)?,
+                DemoEvent::Started => self.finish_startup(layout)?,
                 DemoEvent::StopSignal => return Ok(()),
                 DemoEvent::CutOffPolled(name) => {
                     if let Some(name) = name {
@@ -161,13 +167,14 @@ impl DemoCluster {
     }
 
     async fn next_event(&mut self, signals: &mut Signals) -> DemoEvent {
-        let DemoCluster { lines, cut_off_poll, .. } = self;
+        let DemoCluster { lines, startup, cut_off_poll, .. } = self;
         let signal = returning(signals.next(), DemoEvent::StopSignal);
         let output =
             async { DemoEvent::Output(lines.recv().await.expect("this process holds a sender")) };
         let polled = async { DemoEvent::CutOffPolled(finished(cut_off_poll).await) };
+        let started = returning(finished(startup), DemoEvent::Started);
 
-        let event = future::or(future::or(signal, polled), output);
+        let event = future::or(future::or(signal, polled), future::or(output, started));
         within(POLL_INTERVAL, event).await.unwrap_or(DemoEvent::Timeout)
     }
 
@@ -217,18 +224,6 @@ impl DemoCluster {
         self.members[index] =
             MemberProcess::start(layout, index, &self.sender).map_err(io::Error::other)?;
         self.announce(&format!("{} has power again", member_name(index)))
-    }
-
-    fn handle_output(&mut self, layout: &DemoLayout, line: &OutputLine) -> io::Result<()> {
-        self.print(line)?;
-
-        if self.serving < self.members.len() && line.reports_serving() {
-            self.serving += 1;
-            if self.serving == self.members.len() {
-                self.finish_startup(layout)?;
-            }
-        }
-        Ok(())
     }
 
     /// Adds the example data and welcomes the user, once all members serve clients.
