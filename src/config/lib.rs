@@ -32,6 +32,7 @@ mod clients;
 mod cluster;
 mod compat;
 mod definitions;
+mod device_key_layout;
 #[cfg(feature = "gpio")]
 mod device_table;
 #[cfg(feature = "gpio")]
@@ -49,6 +50,7 @@ mod integrations;
 mod key;
 mod keys;
 mod member;
+mod member_options;
 mod origin;
 mod peers;
 mod pieces;
@@ -71,6 +73,7 @@ mod yaml;
 
 pub use arguments::{Dialect, Flags, normalize_args};
 pub use definitions::{Definition, DropIn, Item};
+pub use device_key_layout::DeviceKeyLayout;
 #[cfg(feature = "gpio")]
 pub use device_table::device_keys;
 pub use edit::with_setting;
@@ -79,6 +82,7 @@ pub use file::{FileError, LineError, TableKind, TableName};
 pub use host::HostInfo;
 pub use key::{Handling, Key, KeySpec};
 pub use keys::KEYS;
+pub use member_options::member_options;
 pub use origin::{Origin, SettingLocation};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};

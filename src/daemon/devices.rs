@@ -27,13 +27,6 @@ use super::error::ServeError;
 use super::mqtt::MqttTask;
 use super::reload::ReloadError;
 
-/// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO
-/// lines has no commands or wires to lose, so it does not count.
-pub(super) fn has_devices(settings: &Settings) -> bool {
-    let Some(local) = &settings.devices else { return false };
-    local.allows_free_lines || !local.devices.is_empty()
-}
-
 /// Drives the outputs that may have been left on to their safe level. The agent must not be
 /// running. Returns false if an output has failed.
 pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
@@ -68,7 +61,7 @@ pub(super) fn abandoned_outputs(settings: &Settings) -> Vec<(String, PathBuf)> {
 
 /// Returns true if this board has devices, and its cluster has removed or rejected it.
 pub(super) fn was_rejected(member: &Member, settings: &Settings) -> bool {
-    if !has_devices(settings) {
+    if !settings.has_devices() {
         return false;
     }
     member.membership().was_removed(member.id()) || Marker::rejected(&settings.data_dir).is_set()
@@ -76,7 +69,7 @@ pub(super) fn was_rejected(member: &Member, settings: &Settings) -> bool {
 
 /// Records for later starts whether the cluster has rejected this board.
 pub(super) async fn set_rejected(settings: &Settings, is_rejected: bool) {
-    if !has_devices(settings) {
+    if !settings.has_devices() {
         return;
     }
 

@@ -15,12 +15,12 @@ use solder_base::types::scaled_timeout;
 use solder_cluster::board::{self, FailureKind, OpenError, StorageFailure, record};
 use solder_cluster::member::{FatalError, Member, OpenedMember};
 use solder_cluster::startup::open_without_storage;
-use solder_config::{Dialect, Settings};
+use solder_config::{Dialect, Settings, member_options};
 use solder_peer::TlsIdentity;
 
 use super::error::ServeError;
 use super::reload::CurrentSettings;
-use super::{devices, https, notify, options};
+use super::{https, notify};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,7 @@ pub(super) fn open(settings: &Settings, error: ServeError) -> Result<OpenedMembe
     };
 
     // An operator is waiting for the result of --force-new-cluster.
-    let mut options = options::member_options(settings);
+    let mut options = member_options(settings);
     if options.recovery.force_new_cluster && !options.recovery.is_force_persistent {
         return Err(error);
     }
@@ -64,7 +64,7 @@ pub(super) fn open(settings: &Settings, error: ServeError) -> Result<OpenedMembe
 /// Without devices, a server keeps running only to report its status. etcd's units expect an exit
 /// instead, and `needs_operator` reports an unusable file.
 fn keeps_running(settings: &Settings, kind: FailureKind) -> bool {
-    devices::has_devices(settings)
+    settings.has_devices()
         || (settings.dialect == Dialect::Solder && kind != FailureKind::UnusableFile)
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn wait_for_exit(
         return future::pending().await;
     }
 
-    if devices::has_devices(&settings) && accepts_writes(&settings.data_dir).await {
+    if settings.has_devices() && accepts_writes(&settings.data_dir).await {
         Timer::at(started_at + RUN_TIME_MIN).await;
     }
     loop {

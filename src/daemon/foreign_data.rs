@@ -10,11 +10,10 @@ use solder_client::rpc::conditions::DISCOVERY_IGNORED;
 use solder_cluster::board::DataDir;
 use solder_cluster::join::{JoinUrl, KeyOrigin};
 use solder_cluster::startup::{StoreUse, find_store_use, was_founded_with};
-use solder_config::Settings;
+use solder_config::{DeviceKeyLayout, Settings};
 use solder_peer::TlsIdentity;
 
 use super::error::ServeError;
-use crate::device_keys::DeviceKeyLayout;
 
 /// What a board with existing data does about the join URL.
 pub(super) enum DataDecision {

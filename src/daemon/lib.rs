@@ -27,7 +27,6 @@ mod alerts;
 mod auto_tls;
 mod backup_timer;
 mod bootstrap;
-mod device_keys;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
 mod error;
@@ -79,12 +78,10 @@ use solder_config::{Dialect, Settings, Sources};
 use solder_peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
-pub use self::device_keys::DeviceKeyLayout;
 pub use self::error::ServeError;
 use self::https::ProvidedCert;
 pub use self::https::check_provided_files;
 use self::listeners::Listeners;
-pub use self::options::member_options;
 use self::reload::{CurrentSettings, Hooks, RunningConfig};
 pub use self::resources::tune_allocator_for_parsing;
 use self::shutdown::Shutdown;

@@ -11,10 +11,6 @@ use super::Executor;
 use super::error::ServeError;
 use super::reload::ReloadError;
 
-pub(super) fn has_devices(_: &Settings) -> bool {
-    false
-}
-
 pub(super) async fn make_outputs_safe(_: &Settings) -> bool {
     true
 }

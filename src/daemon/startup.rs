@@ -13,13 +13,13 @@ use solder_client::rpc::Condition;
 use solder_cluster::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
 use solder_cluster::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
 use solder_cluster::startup::check_identity;
-use solder_config::Settings;
+use solder_config::{Settings, member_options};
 use solder_peer::{PeerUrl, Tls, TlsIdentity};
 
 use super::error::ServeError;
 use super::foreign_data::{self, DataDecision};
 use super::waiting::WaitingServer;
-use super::{bootstrap, etcd_guard, options};
+use super::{bootstrap, etcd_guard};
 
 /// Everything that the member needs to run.
 pub(super) struct StartupPlan {
@@ -51,7 +51,7 @@ pub(super) fn prepare(
         );
     }
 
-    let mut options = options::member_options(settings);
+    let mut options = member_options(settings);
     check_identity(&mut options)?;
     etcd_guard::check(settings)?;
 

@@ -9,9 +9,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OTHER_DATA_DIR;
 use solder_cluster::board;
 use solder_cluster::startup::find_store_use;
-use solder_config::Settings;
-
-use crate::device_keys::DeviceKeyLayout;
+use solder_config::{DeviceKeyLayout, Settings};
 
 /// The default for `--data-dir` is NAME.solder.
 const EXTENSION: &str = "solder";

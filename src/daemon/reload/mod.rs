@@ -32,9 +32,9 @@ pub(super) use self::error::ReloadError;
 use self::error::fallback_condition;
 pub use self::protocol::{REQUEST_BYTES_MAX, REQUEST_FILE, Request, Response, SOCKET};
 use self::protocol::{RootConnection, RootListener};
+use super::resources;
 use super::service_status::ServiceStatus;
 use super::signals::Hangups;
-use super::{devices, resources};
 
 /// How long systemd may take to start `solder reload` after a SIGHUP.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -280,7 +280,7 @@ impl Reloader<'_> {
 
     fn arm_crash_handler(&self, new: &Candidate) -> Result<(), ReloadError> {
         let old = self.components.settings.get();
-        if devices::has_devices(&old) || devices::has_devices(&new.settings) {
+        if old.has_devices() || new.settings.has_devices() {
             (self.config.hooks.arm)(&new.sources).map_err(ReloadError::CrashHandler)?;
         }
         Ok(())
