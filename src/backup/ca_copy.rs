@@ -12,15 +12,15 @@
 
 use std::path::{Path, PathBuf};
 
-use solder_base::system::{act_as_owner};
+use solder_base::system::act_as_owner;
 use solder_base::types::{Bytes, ClusterId, Index};
-use solder_cluster::{board};
-use solder_cluster::member::{CaBackup};
-use solder_cluster::startup::{ClusterSummary};
-use solder_raft_store::{snapshot};
-use solder_command::{systemd, CliError, CliResult};
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
+use solder_cluster::startup::ClusterSummary;
+use solder_command::{CliError, CliResult, systemd};
+use solder_raft_store::snapshot;
 
-use crate::board_part::{BoardPart};
+use crate::board_part::BoardPart;
 
 /// The file for a snapshot's CA.
 pub fn path(snapshot: &Path) -> PathBuf {
@@ -103,4 +103,3 @@ pub fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
     }
     Ok(copy)
 }
-

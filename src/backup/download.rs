@@ -1,18 +1,18 @@
 //! Receives a snapshot from a server.
 
-use std::fs::{File};
+use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::path::{Path};
+use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 use solder_base::input::{SizeStyle, format_size};
-use solder_base::types::{Bytes};
-use solder_client::rpc::{SnapshotResponse};
-use solder_raft_store::snapshot::{envelope};
+use solder_base::types::Bytes;
+use solder_client::client::Client;
+use solder_client::rpc::SnapshotResponse;
 use solder_command::{CliError, CliResult, Progress};
-use solder_client::client::{Client};
+use solder_raft_store::snapshot::envelope;
 
-use crate::save::{write_error};
+use crate::save::write_error;
 
 /// A snapshot ends with the SHA-256 of all preceding bytes.
 const HASH_BYTES: usize = 32;
@@ -37,7 +37,6 @@ pub async fn receive(
         Some(proof) => client.snapshot_with_invitations(&proof).await?,
         None => client.snapshot().await?,
     };
-
 
     // `tail` holds back the last bytes, which are the checksum if no more follow.
     let mut tail = Vec::new();
@@ -98,4 +97,3 @@ impl Write for SyncingWriter<'_> {
         self.file.flush()
     }
 }
-

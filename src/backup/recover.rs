@@ -10,26 +10,30 @@
 //! offline into that of a new cluster with one member. That loses writes which only other boards
 //! have, and splits the cluster if those boards still run. Hence the probe and the confirmation.
 
-use async_io::{block_on};
-use solder_base::system::{act_as_owner, Owner};
-use solder_cluster::startup::{Predecessor, Recovery, self};
-use solder_cluster::{board};
+use async_io::block_on;
+use solder_base::system::{Owner, act_as_owner};
+use solder_cluster::board;
+use solder_cluster::startup::{self, Predecessor, Recovery};
+use solder_command::systemd::Unit;
+use solder_command::{CliError, CliResult, ErrorCode};
 use solder_config::{Settings, member_options};
 use solder_services::{SERVICES_PREFIX, parse_instance_key};
-use solder_command::systemd::{Unit};
-use solder_command::{CliError, CliResult, ErrorCode};
 
+use crate::data_dir::{self, Replacement};
+use crate::revision;
+use crate::survey::SurveyReport;
 use crate::survey::members::{self, MemberResponses};
 use crate::survey::probe::{ClusterProbe, ProbedBoard};
-use crate::survey::{SurveyReport};
-use crate::{revision};
 use crate::tokens::{self, TokenPrompt};
-use crate::data_dir::{self, Replacement};
 
 /// Refuses if recovery is not needed, or would discard newer data on a reachable board. Also
 /// refuses if another board has been recovered already. Newer data is an obstacle only if
 /// `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards and decides.
-pub fn check_recoverable(probe: &ClusterProbe, is_in_conflict: bool, is_unattended: bool) -> CliResult {
+pub fn check_recoverable(
+    probe: &ClusterProbe,
+    is_in_conflict: bool,
+    is_unattended: bool,
+) -> CliResult {
     let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
 
@@ -81,14 +85,14 @@ pub struct Conversion {
     pub survey: SurveyReport,
 }
 
-
 /// Stops the service, and replaces its data directory with a converted copy. `choice` selects
 /// the tokens. Sets `backup` to a handle with which the caller can undo the replacement.
 pub fn convert(
     unit: &Unit,
     settings: &Settings,
     owner: Owner,
-    choice: Option<String>, prompt: TokenPrompt,
+    choice: Option<String>,
+    prompt: TokenPrompt,
     backup: &mut Option<Replacement>,
 ) -> CliResult<Conversion> {
     unit.stop()?;
@@ -142,4 +146,3 @@ fn is_service_of_other_board(key: &[u8], own: &Predecessor, incarnation: Option<
     let Some((_, name)) = parse_instance_key(key) else { return false };
     own.cluster.boards.iter().any(|row| row.name == name && Some(row.incarnation) != incarnation)
 }
-

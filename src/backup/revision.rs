@@ -5,16 +5,16 @@
 //! So the revision is the Unix time in microseconds. No cluster writes a million times a second, so
 //! its revision never catches up with the clock.
 
-use std::ops::{Range};
+use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use solder_base::types::{Revision};
-use solder_cluster::board::{AutoCompaction};
-use solder_cluster::{clock};
-use solder_config::{Settings};
+use solder_base::types::Revision;
+use solder_cluster::board::AutoCompaction;
+use solder_cluster::clock;
+use solder_config::Settings;
 
 use crate::file::{Backup, BackupFile};
-use crate::survey::{Survey};
+use crate::survey::Survey;
 
 /// The years 2025 to 2199. Any other date is wrong. The end is far below 2^53, up to which
 /// JavaScript and jq represent integers exactly.

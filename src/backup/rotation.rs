@@ -4,19 +4,19 @@
 //! is later than that of every existing backup, even if the clock has gone back. The order of the
 //! names is therefore the order in which the backups were made.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::{io};
-use std::num::{NonZeroUsize};
+use std::io;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use jiff::civil::{DateTime};
-use jiff::tz::{Offset};
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use rustix::fs::{FlockOperation, flock};
-use rustix::io::{retry_on_intr};
-use solder_base::input::{percent_encode};
-use solder_base::system::{if_exists};
+use rustix::io::retry_on_intr;
+use solder_base::input::percent_encode;
+use solder_base::system::if_exists;
 use solder_command::{CliError, CliResult, ErrorCode};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";

@@ -1,23 +1,23 @@
 //! Writes the file of a backup.
 
 use std::fs::{self, File, OpenOptions};
-use std::{io};
-use std::path::{Path};
+use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
 
-use solder_base::system::{rename_durably, with_suffix, if_exists};
-use solder_command::{CliError, CliResult, ErrorCode, go};
 use rustix::fs::{FlockOperation, flock};
-use rustix::io::{Errno};
+use rustix::io::Errno;
+use solder_base::system::{if_exists, rename_durably, with_suffix};
+use solder_command::{CliError, CliResult, ErrorCode, go};
 
-use crate::board_part::{BoardPart};
-use crate::file::{Backup};
+use crate::board_part::BoardPart;
+use crate::file::Backup;
 
 /// The file gets its name only when it is complete, synced and verified.
 pub fn write_full_backup(
     file: &Path,
     part: &BoardPart,
-write_store: impl FnOnce(&File) -> CliResult,
+    write_store: impl FnOnce(&File) -> CliResult,
 ) -> CliResult<Backup> {
     check_replaceable(file)?;
     let unwritable = |error| write_error(file, &error);
@@ -87,4 +87,3 @@ pub fn write_error(path: &Path, error: &io::Error) -> CliError {
     CliError::other(format!("cannot write {}: {}", path.display(), go::reason(error)))
         .with_code(ErrorCode::of_io(error))
 }
-

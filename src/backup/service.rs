@@ -1,20 +1,20 @@
 //! The steps that `restore` and `recover` share when they replace the systemd service's data:
 //! checking permissions first, waiting for the restarted server, and rolling back after a failure.
 
-use std::path::{Path};
+use std::path::Path;
 
 use rustix::fs::{Access, access};
-use solder_base::system::{act_as_owner, Owner};
-use solder_base::types::{KeyRange};
+use solder_base::system::{Owner, act_as_owner};
+use solder_base::types::KeyRange;
 use solder_client::client::{Client, ClientError};
-use solder_cluster::{board};
-use solder_command::error::{needs_login};
-use solder_command::systemd::{Unit};
+use solder_cluster::board;
+use solder_command::error::needs_login;
+use solder_command::systemd::Unit;
 use solder_command::systemd::poll::{self, PollResult};
 use solder_command::{CliError, CliResult, ErrorCode, store};
 
-use crate::board_part::{Installation};
-use crate::data_dir::{Replacement};
+use crate::board_part::Installation;
+use crate::data_dir::Replacement;
 
 /// Checks that this user can replace the data directory, and returns the user and group of the
 /// service.

@@ -1,14 +1,18 @@
 //! The operator's choice of the access tokens that stay valid after a restore or a recovery.
 
-use solder_base::{input};
-use solder_command::{prompt, CliError, CliResult, ErrorCode};
+use solder_base::input;
+use solder_command::{CliError, CliResult, ErrorCode};
 
 /// Offers these tokens to the operator, and returns the reply if there is one.
 pub type TokenPrompt = fn(&[String]) -> Option<String>;
 
 /// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Without
 /// a terminal, all tokens stay valid.
-pub fn select(choice: Option<String>, tokens: &[String], prompt: TokenPrompt) -> CliResult<Vec<String>> {
+pub fn select(
+    choice: Option<String>,
+    tokens: &[String],
+    prompt: TokenPrompt,
+) -> CliResult<Vec<String>> {
     match choice.or_else(|| prompt(tokens)) {
         Some(choice) => parse_choice(&choice, tokens),
         None => Ok(tokens.to_vec()),

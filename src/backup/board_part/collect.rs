@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::{input};
-use solder_base::system::{host_name};
-use solder_command::systemd::settings::{ENVIRONMENT_FILE};
+use solder_base::input;
+use solder_base::system::host_name;
+use solder_command::systemd::settings::ENVIRONMENT_FILE;
 use solder_command::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind, is_writable_by};
-use super::install::{REPLACED_DIR};
+use super::install::REPLACED_DIR;
 use super::units::{self, list, name};
-use super::{BoardPart, LocalBoard, NotSaved, SavedRecord, join_settings, references, JobParser};
+use super::{BoardPart, JobParser, LocalBoard, NotSaved, SavedRecord, join_settings, references};
 
 /// The limits keep a board part within the memory of a small board.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
@@ -49,7 +49,11 @@ enum Omission {
 }
 
 impl BoardPart {
-    pub fn collect(board: &LocalBoard, record: SavedRecord, parse_job: JobParser) -> CliResult<BoardPart> {
+    pub fn collect(
+        board: &LocalBoard,
+        record: SavedRecord,
+        parse_job: JobParser,
+    ) -> CliResult<BoardPart> {
         let mut collector = Collector {
             board,
             entries: BTreeMap::new(),

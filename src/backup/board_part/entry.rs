@@ -6,13 +6,16 @@
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown, lchown, symlink};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown, lchown,
+    symlink,
+};
 use std::path::{Path, PathBuf};
 
-use rustix::process::{geteuid};
+use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
-use solder_base::system::{if_exists, sync_directory, Owner};
-use solder_command::systemd::settings::{Accounts};
+use solder_base::system::{Owner, if_exists, sync_directory};
+use solder_command::systemd::settings::Accounts;
 
 /// A board part is held in memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -3,7 +3,7 @@
 //! The hostname determines the board's `.local` name. Other programs depend on it too, so Solder
 //! leaves the change to the operator. The HTTPS certificate follows without a restart.
 
-use serde::{Serialize};
+use serde::Serialize;
 
 #[derive(Serialize)]
 pub struct HostnameMismatch {
@@ -13,9 +13,10 @@ pub struct HostnameMismatch {
     pub fix: String,
 }
 
-
 impl HostnameMismatch {
-pub fn saved_label(&self) -> &str { first_label(&self.saved) }
+    pub fn saved_label(&self) -> &str {
+        first_label(&self.saved)
+    }
 
     pub(super) fn find(current: &str, saved: &str) -> Option<HostnameMismatch> {
         // The name becomes part of a command that root runs.
@@ -35,7 +36,6 @@ pub fn saved_label(&self) -> &str { first_label(&self.saved) }
         );
         Some(HostnameMismatch { current: current.to_owned(), saved: saved.to_owned(), fix })
     }
-
 }
 
 fn first_label(hostname: &str) -> &str {

@@ -13,15 +13,15 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use solder_base::system::{create_private, if_exists, sync_directory, Owner};
-use solder_base::types::{crash_point};
-use solder_cluster::board::{swap};
-use solder_services::{UNITS_DIR};
+use solder_base::system::{Owner, create_private, if_exists, sync_directory};
+use solder_base::types::crash_point;
+use solder_cluster::board::swap;
 use solder_command::systemd::{Unit, systemctl};
 use solder_command::{CliError, CliResult, progress};
+use solder_services::UNITS_DIR;
 
 use super::entry::{Entry, EntryKind};
-use super::plan::{FileChange};
+use super::plan::FileChange;
 use super::units::{BACKUP_TIMER, missing_backup_dir};
 use super::{PartPlan, PartReport, Stage};
 

@@ -3,19 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
-use rustix::io::{Errno};
-use solder_cluster::{board};
-use solder_cluster::board::record::{BoardName};
-use solder_config::{Flags, Item, Settings, Sources};
-use solder_peer::{TlsIdentity};
-use solder_services::{saved_instance_ids};
-use solder_base::system::{Owner};
-use solder_command::systemd::{Unit};
-use solder_command::systemd::config_copy::{ConfigCopy};
+use rustix::io::Errno;
+use solder_base::system::Owner;
+use solder_cluster::board;
+use solder_cluster::board::record::BoardName;
+use solder_command::systemd::Unit;
+use solder_command::systemd::config_copy::ConfigCopy;
 use solder_command::{CliError, CliResult, ErrorCode};
+use solder_config::{Flags, Item, Settings, Sources};
+use solder_peer::TlsIdentity;
+use solder_services::saved_instance_ids;
 
 use super::{BoardPart, join_settings};
-use crate::{data_dir};
+use crate::data_dir;
 
 pub struct LocalBoard {
     pub settings: Settings,

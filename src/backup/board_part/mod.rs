@@ -26,23 +26,23 @@ mod record;
 mod references;
 mod units;
 
-use std::{env};
+use std::env;
 use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Write};
-use std::os::unix::fs::{MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use solder_raft_store::snapshot::{envelope};
 use solder_command::{CliError, CliResult, ErrorCode};
+use solder_raft_store::snapshot::envelope;
 
 use self::entry::{Entry, EntryKind, is_administrator};
 pub use self::hostname::HostnameMismatch;
-pub use self::references::JobParser;
 pub use self::install::Installation;
 pub use self::local_board::LocalBoard;
 pub use self::plan::{PartPlan, PartReport};
 pub use self::record::{SavedRecord, Stage};
+pub use self::references::JobParser;
 
 #[derive(Serialize, Deserialize)]
 pub struct BoardPart {

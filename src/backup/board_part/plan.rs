@@ -2,16 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::{Serialize};
+use serde::Serialize;
 use solder_base::system::{host_name, if_exists};
-use solder_base::types::{NodeId};
-use solder_raft_store::snapshot::{SnapshotExtract};
-use solder_services::{RestoredDrains};
-use solder_command::systemd::settings::{ENVIRONMENT_FILE};
+use solder_base::types::NodeId;
+use solder_command::systemd::settings::ENVIRONMENT_FILE;
 use solder_command::{CliError, CliResult};
+use solder_raft_store::snapshot::SnapshotExtract;
+use solder_services::RestoredDrains;
 
 use super::entry::{Entry, EntryKind};
-use super::hostname::{HostnameMismatch};
+use super::hostname::HostnameMismatch;
 use super::units::{self, list, name};
 use super::{BoardPart, LocalBoard, NotSaved, join_settings};
 
@@ -163,6 +163,3 @@ pub struct PartReport {
     /// The units that are enabled, but did not start.
     pub failed_units: Vec<String>,
 }
-
-
-

@@ -3,11 +3,11 @@
 //! Files with live state, such as a sensor's file or a program's log, must not be restored. So a
 //! path counts only in a setting that is known to name a fixed file.
 
-use std::os::unix::fs::{PermissionsExt as _};
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::ffi::{OsString};
 
-use solder_base::{input};
+use solder_base::input;
 
 /// The `PATH` of a systemd service.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
@@ -78,14 +78,15 @@ pub(super) struct JobFiles {
 pub type JobParser = fn(command: &str, file: &Path) -> Option<Vec<(String, OsString)>>;
 
 pub(super) fn of_job(command: &str, file: &Path, parse: JobParser) -> Option<JobFiles> {
-let dir = file.parent()?;
-let mut files = JobFiles::default();
-for (id, value) in parse(command, file)? {
-match id.as_str() {
-                "template" => files.inputs.push(dir.join(value)),
-                "file" => files.output = dir.join(value).canonicalize().ok(),
-                "check" => files.inputs.extend(of_command(value.to_str()?)),
-                _ => files.inputs.extend(of_setting(&id, value.to_str()?)),
-            }}
-Some(files)
+    let dir = file.parent()?;
+    let mut files = JobFiles::default();
+    for (id, value) in parse(command, file)? {
+        match id.as_str() {
+            "template" => files.inputs.push(dir.join(value)),
+            "file" => files.output = dir.join(value).canonicalize().ok(),
+            "check" => files.inputs.extend(of_command(value.to_str()?)),
+            _ => files.inputs.extend(of_setting(&id, value.to_str()?)),
+        }
+    }
+    Some(files)
 }

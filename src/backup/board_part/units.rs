@@ -1,13 +1,13 @@
 //! Finds the systemd units that an operator has enabled or changed for Solder.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::{input};
-use solder_base::system::{if_exists};
+use solder_base::input;
+use solder_base::system::if_exists;
+use solder_command::systemd::systemctl;
 use solder_services::{SINGLETON_DROP_IN, UNITS_DIR};
-use solder_command::systemd::{systemctl};
 
 pub(super) const BACKUP_TIMER: &str = "solder-backup.timer";
 /// The timer's service creates only this directory. See `packaging/backup`.

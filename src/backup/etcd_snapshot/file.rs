@@ -7,12 +7,12 @@
 //!
 //! `etcdctl snapshot save` appends the SHA-256. `member/snap/db` in etcd's data directory has none.
 
-use std::fs::{File};
-use std::path::{Path};
+use std::fs::File;
+use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 use rustix::fs::{FlockOperation, flock};
-use rustix::io::{Errno};
+use rustix::io::Errno;
 use solder_command::{Progress, progress};
 
 use super::bbolt::{self, Database};

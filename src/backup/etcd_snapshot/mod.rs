@@ -16,17 +16,19 @@ mod file;
 mod records;
 mod scan;
 
-use std::collections::{BTreeMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{AuthState, ClusterId, EntryId, Membership, Revision, USERS_ROW};
-use solder_raft_store::snapshot::{self, Block, BlockSource, Head, SnapshotError, SnapshotExtract, SnapshotSummary};
-use solder_command::{progress};
+use solder_command::progress;
+use solder_raft_store::snapshot::{
+    self, Block, BlockSource, Head, SnapshotError, SnapshotExtract, SnapshotSummary,
+};
 
 use self::bbolt::{Cursor, Database};
-use self::error::{ImportError};
-use self::scan::{Contents};
+use self::error::ImportError;
 pub use self::file::HashCheck;
+use self::scan::Contents;
 
 /// The imported data counts as the first entry of the new Raft log. A member that joins later lacks
 /// this entry, and therefore receives a copy of the store.

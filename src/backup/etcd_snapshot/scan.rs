@@ -11,16 +11,16 @@
 //!   members   ID                    only counted, because a restore starts a new cluster
 //! ```
 
-use std::collections::{BTreeMap};
+use std::collections::BTreeMap;
 
 use solder_base::types::{AuthState, LeaseId, Revision, limits};
 use solder_client::rpc::proto::{self, Wire};
-use solder_raft_store::store::{Lease};
-use solder_command::{progress};
+use solder_command::progress;
+use solder_raft_store::store::Lease;
 
-use super::auth::{AuthBuilder};
+use super::auth::AuthBuilder;
 use super::bbolt::{Cursor, Database, Row};
-use super::checksums::{Crc32c};
+use super::checksums::Crc32c;
 use super::error::ImportError::{self, Damaged};
 use super::records::{self, ROW_BYTES_MAX};
 

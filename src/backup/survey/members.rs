@@ -1,18 +1,18 @@
 //! Finds the running members of a backup's cluster, and requests their credentials. This changes
 //! nothing on any board.
 
-use std::{iter};
+use std::iter;
 
-use solder_base::signal::{join_all};
+use solder_base::signal::join_all;
 use solder_base::types::{ClusterId, MemberRow, NodeId};
-use solder_cluster::{board};
-use solder_cluster::member::{CaBackup};
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{ClusterSummary, Predecessor};
-use solder_config::{Settings};
+use solder_config::Settings;
 use solder_peer::{CredentialsClient, CredentialsError, CredentialsResponse, PeerUrl, Tls};
 
-use crate::survey::probe::{parse_urls};
-use crate::{data_dir};
+use crate::data_dir;
+use crate::survey::probe::parse_urls;
 
 /// A member as a backup or a board lists it.
 pub struct KnownMember {

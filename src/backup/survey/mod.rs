@@ -10,18 +10,18 @@ pub mod probe;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_io::{block_on};
-use serde::{Serialize};
+use async_io::block_on;
+use serde::Serialize;
 use solder_base::types::{NodeId, Revision};
-use solder_cluster::{board};
-use solder_cluster::member::{CaBackup};
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{BackupRelation, Predecessor};
-use solder_config::{Settings};
+use solder_config::Settings;
 
-use crate::restore::access::{CurrentData};
-use crate::file::{Backup};
+use crate::data_dir;
+use crate::file::Backup;
+use crate::restore::access::CurrentData;
 use crate::survey::members::{MemberData, MemberResponses, display_name};
-use crate::{data_dir};
 
 pub struct Survey {
     /// The newest credentials, if any board has newer data than the backup.

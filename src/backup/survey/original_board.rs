@@ -2,16 +2,16 @@
 
 use std::time::{Duration, SystemTime};
 
-use solder_base::signal::{join_all};
-use solder_base::types::{MemberRow};
-use solder_cluster::member::{CaBackup};
-use solder_config::{Settings};
+use solder_base::signal::join_all;
+use solder_base::types::MemberRow;
+use solder_cluster::member::CaBackup;
+use solder_config::Settings;
 use solder_peer::{MemberListClient, Tls};
 
-use crate::file::{Backup};
-use crate::survey::probe::{parse_urls};
-use crate::survey::{Survey};
-use crate::board_part::{BoardPart};
+use crate::board_part::BoardPart;
+use crate::file::Backup;
+use crate::survey::Survey;
+use crate::survey::probe::parse_urls;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -8,15 +8,17 @@
 
 use std::time::{Duration, SystemTime};
 
-use solder_base::signal::{join_all};
-use solder_base::system::{act_as_owner};
-use solder_base::types::{MemberRow};
-use solder_cluster::{board};
-use solder_config::{Settings};
-use solder_peer::{ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
+use solder_base::signal::join_all;
+use solder_base::system::act_as_owner;
+use solder_base::types::MemberRow;
+use solder_cluster::board;
 use solder_command::{CliError, CliResult};
+use solder_config::Settings;
+use solder_peer::{
+    ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
+};
 
-use crate::survey::members::{display_name};
+use crate::survey::members::display_name;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -1,13 +1,13 @@
 //! Checks an invite URL before `solder join` stops the server, which would interrupt its outputs.
 
-use std::time::{Duration};
+use std::time::Duration;
 
-use solder_base::signal::{join_all};
+use solder_backup::data_dir;
+use solder_base::signal::join_all;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
-use solder_backup::{data_dir};
 
-use crate::support::systemd::{Unit};
+use crate::support::systemd::Unit;
 use crate::{CliError, CliResult, ErrorCode};
 
 /// The server retries a slower member, so the check need not wait for it.

@@ -4,16 +4,18 @@
 //! invitation, which expires. So this module asks the URL's boards for their cluster ID. It uses
 //! the peer protocol, which needs no quorum and no login.
 
-use std::net::{TcpStream};
+use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
-use solder_base::signal::{join_all};
-use solder_base::types::{MemberRow};
-use solder_cluster::join::{JoinUrl, KeyOrigin, RegisteredBoard, registered_boards, registration_id};
+use solder_backup::data_dir;
+use solder_base::signal::join_all;
+use solder_base::types::MemberRow;
+use solder_cluster::join::{
+    JoinUrl, KeyOrigin, RegisteredBoard, registered_boards, registration_id,
+};
 use solder_cluster::{board, startup};
-use solder_config::{Settings};
+use solder_config::Settings;
 use solder_peer::{MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
-use solder_backup::{data_dir};
 
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that misses this is restarted, so the limit allows for a very busy board.

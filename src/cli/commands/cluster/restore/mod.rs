@@ -8,17 +8,17 @@ mod tokens;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args};
-use serde::{Serialize};
-use solder_backup::file::{Backup};
-use solder_backup::service::{require_root, roll_back_board};
-use solder_backup::survey::{SurveyReport};
+use clap::Args;
+use serde::Serialize;
 use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport};
-use solder_backup::{ca_copy, revision};
-use solder_backup::data_dir::{Replacement};
+use solder_backup::data_dir::Replacement;
+use solder_backup::file::Backup;
 use solder_backup::restore::{RestoreAttempt, RestoreOptions, RestoredBoard, check_name_is_free};
+use solder_backup::service::{require_root, roll_back_board};
+use solder_backup::survey::SurveyReport;
+use solder_backup::{ca_copy, revision};
 
-use crate::support::{prompt};
+use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
 
@@ -103,8 +103,13 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     }
 
     let attempt = RestoreAttempt {
-options: RestoreOptions { auth_from_backup: args.auth_from_backup, keep_history: args.keep_history, bump_revision: args.bump_revision, prompt: tokens::prompt_for_tokens },
-unit: &unit,
+        options: RestoreOptions {
+            auth_from_backup: args.auth_from_backup,
+            keep_history: args.keep_history,
+            bump_revision: args.bump_revision,
+            prompt: tokens::prompt_for_tokens,
+        },
+        unit: &unit,
         settings: settings.clone(),
         backup: &backup,
         saved_ca,
@@ -143,32 +148,35 @@ fn confirm_installation(plan: &PartPlan) -> CliResult {
     .with_code(ErrorCode::Interrupted))
 }
 
-
-    fn run_or_roll_back(mut attempt: RestoreAttempt<'_>, args: &RestoreArgs, printer: Printer) -> CliResult {
-        // Ask for the tokens to keep, or validate `--accesses`, before the service is down. The
-        // running server's tokens are the right ones to offer only if the backup is from its cluster.
-        let mut choice = args.accesses.clone();
-        let is_own_backup = attempt.backup.lists_board(&attempt.settings.data_dir);
-        if attempt.unit.is_running && (is_own_backup || choice.is_some()) {
-            let client = poll::client(&attempt.settings)?;
-            choice = tokens::prompt_early(choice, &client, attempt.backup.token_names())?;
-        }
-
-        // A lost SSH connection or Ctrl-C must not leave the board without its service.
-        let mut signals = child::stop_signals()?;
-        let result = attempt.run(choice, &mut signals);
-        let RestoreAttempt { unit, settings, installation, replacement, .. } = attempt;
-        let restored = match result {
-            Ok(restored) => restored,
-            Err(error) => {
-                return Err(roll_back_board(unit, replacement, installation, error, "restored"));
-            }
-        };
-
-        let board = installation.map(|installation| installation.finish(&settings.data_dir));
-        let old = replacement.and_then(Replacement::commit);
-        print_result(&restored, old.as_deref(), board, printer)
+fn run_or_roll_back(
+    mut attempt: RestoreAttempt<'_>,
+    args: &RestoreArgs,
+    printer: Printer,
+) -> CliResult {
+    // Ask for the tokens to keep, or validate `--accesses`, before the service is down. The
+    // running server's tokens are the right ones to offer only if the backup is from its cluster.
+    let mut choice = args.accesses.clone();
+    let is_own_backup = attempt.backup.lists_board(&attempt.settings.data_dir);
+    if attempt.unit.is_running && (is_own_backup || choice.is_some()) {
+        let client = poll::client(&attempt.settings)?;
+        choice = tokens::prompt_early(choice, &client, attempt.backup.token_names())?;
     }
+
+    // A lost SSH connection or Ctrl-C must not leave the board without its service.
+    let mut signals = child::stop_signals()?;
+    let result = attempt.run(choice, &mut signals);
+    let RestoreAttempt { unit, settings, installation, replacement, .. } = attempt;
+    let restored = match result {
+        Ok(restored) => restored,
+        Err(error) => {
+            return Err(roll_back_board(unit, replacement, installation, error, "restored"));
+        }
+    };
+
+    let board = installation.map(|installation| installation.finish(&settings.data_dir));
+    let old = replacement.and_then(Replacement::commit);
+    print_result(&restored, old.as_deref(), board, printer)
+}
 
 #[derive(Serialize)]
 struct RestoreReport {
@@ -194,8 +202,6 @@ impl Report for RestoreReport {
     }
 }
 
-
-
 fn print_result(
     restored: &RestoredBoard<'_>,
     old_data: Option<&Path>,
@@ -212,10 +218,7 @@ fn print_result(
     };
     printer.print_change(&report, true)?;
     if let Some(old_data) = old_data {
-        errln!(
-            "The old data is in {}. Delete it when you no longer need it",
-            old_data.display()
-        );
+        errln!("The old data is in {}. Delete it when you no longer need it", old_data.display());
     }
 
     if restored.outcome.replaced.is_none() && !restored.outcome.auth.is_enabled {
@@ -246,4 +249,3 @@ fn print_result(
     }
     Ok(())
 }
-

@@ -6,24 +6,27 @@
 //! cluster. It is *newer* if it also has all of the backup's changes to credentials, so that it
 //! knows what was revoked later. Its `inherited` field holds its access tokens and invitations.
 
-use std::collections::{BTreeSet};
+use std::collections::BTreeSet;
 
-use solder_base::types::{AuthState};
-use solder_cluster::startup::{ClusterSummary};
+use solder_backup::file::BackupFile;
+use solder_backup::restore::RestoreOutcome;
+use solder_base::types::AuthState;
+use solder_cluster::startup::ClusterSummary;
 use solder_services::{Instance, InstanceId, parse_instance_key};
-use solder_backup::file::{BackupFile};
-use solder_backup::restore::{RestoreOutcome};
 
 pub(crate) fn print(outcome: &RestoreOutcome<'_>) {
-let steps = NextSteps(outcome);
-steps.print_users(); steps.print_revived_credentials(); steps.print_tokens(); steps.print_boards(); steps.print_services();
+    let steps = NextSteps(outcome);
+    steps.print_users();
+    steps.print_revived_credentials();
+    steps.print_tokens();
+    steps.print_boards();
+    steps.print_services();
 }
 
 #[derive(derive_more::Deref)]
 struct NextSteps<'a>(&'a RestoreOutcome<'a>);
 
 impl NextSteps<'_> {
-
     fn print_users(&self) {
         let Some(replaced) = &self.replaced else { return };
         let saved = &self.backup.cluster.auth;

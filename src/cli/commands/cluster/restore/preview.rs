@@ -1,17 +1,17 @@
 //! `solder restore --dry-run`: describes a restore while the service keeps running.
 
-use std::path::{Path};
+use std::path::Path;
 
-use serde::{Serialize};
-use solder_cluster::{board};
-use solder_cluster::board::record::{BoardName};
-use solder_cluster::member::{CaBackup};
-use solder_config::{Settings};
-use solder_backup::restore::access::{choose_auth, choose_tokens};
-use solder_backup::file::{Backup};
-use solder_backup::survey::{Survey, SurveyReport};
-use solder_backup::{revision, data_dir};
+use serde::Serialize;
 use solder_backup::board_part::{PartPlan, PartReport};
+use solder_backup::file::Backup;
+use solder_backup::restore::access::{choose_auth, choose_tokens};
+use solder_backup::survey::{Survey, SurveyReport};
+use solder_backup::{data_dir, revision};
+use solder_cluster::board;
+use solder_cluster::board::record::BoardName;
+use solder_cluster::member::CaBackup;
+use solder_config::Settings;
 
 use super::{RestoreArgs, board_report};
 use crate::{CliResult, Format, Output, Printer, Report};

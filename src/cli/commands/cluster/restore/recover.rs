@@ -1,21 +1,21 @@
 //! `solder recover`: continues with this board alone. See [`solder_backup::recover`].
 
-use std::path::{Path};
+use std::path::Path;
 
-use async_io::{block_on};
-use clap::{Args};
-use serde::{Serialize};
-use solder_client::client::{ClientError};
-use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT};
-use solder_cluster::{board};
-use solder_backup::survey::probe::{ClusterProbe, ProbedBoard, Prober};
+use async_io::block_on;
+use clap::Args;
+use serde::Serialize;
+use solder_backup::data_dir::Replacement;
+use solder_backup::recover::{Conversion, check_recoverable, convert};
 use solder_backup::service::{poll_serving, require_root, roll_back};
-use solder_backup::survey::{SurveyReport};
-use solder_backup::data_dir::{Replacement};
-use solder_backup::recover::{convert, Conversion, check_recoverable};
+use solder_backup::survey::SurveyReport;
+use solder_backup::survey::probe::{ClusterProbe, ProbedBoard, Prober};
+use solder_client::client::ClientError;
+use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT};
+use solder_cluster::board;
 
-use super::{tokens};
-use crate::support::{prompt};
+use super::tokens;
+use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
@@ -82,11 +82,14 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     let mut signals = child::stop_signals()?;
     let mut backup = None;
     let is_alone = true;
-    let recovered = convert(&unit, &settings, owner, choice, tokens::prompt_until_valid, &mut backup).and_then(|conversion| {
-        let poll = async || poll_serving(&client, is_alone).await;
-        poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
-        Ok(conversion)
-    });
+    let recovered =
+        convert(&unit, &settings, owner, choice, tokens::prompt_until_valid, &mut backup).and_then(
+            |conversion| {
+                let poll = async || poll_serving(&client, is_alone).await;
+                poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
+                Ok(conversion)
+            },
+        );
     let Conversion { tokens, outdated_users, survey } = match recovered {
         Ok(conversion) => conversion,
         Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
@@ -140,7 +143,6 @@ fn confirm_boards_are_off() -> CliResult {
         .with_code(ErrorCode::Usage)),
     }
 }
-
 
 fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
     errln!(

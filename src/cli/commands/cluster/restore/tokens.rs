@@ -1,14 +1,14 @@
 //! Lets the operator choose which access tokens stay valid after a restore or a recovery.
 
-use std::path::{Path};
+use std::path::Path;
 
-use solder_client::client::{Client};
-use solder_cluster::startup::{InheritedTokens};
-use solder_backup::{data_dir};
-use solder_backup::tokens::{parse_choice};
+use solder_backup::data_dir;
+use solder_backup::tokens::parse_choice;
+use solder_client::client::Client;
+use solder_cluster::startup::InheritedTokens;
 
-use crate::support::{prompt};
-use crate::{CliResult};
+use crate::CliResult;
+use crate::support::prompt;
 
 /// Prompts before the service is stopped, if the running server can list the tokens and
 /// `--accesses` is not `given`. Returns the choice, if there is one yet. Fails on a name that
@@ -52,8 +52,6 @@ pub(super) fn prompt_until_valid(tokens: &[String]) -> Option<String> {
     }
 }
 
-
-
 /// Prompts for the tokens to keep. Returns `None` if there are no tokens or there is no terminal.
 pub(super) fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
     if tokens.is_empty() {
@@ -65,4 +63,3 @@ pub(super) fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
         "Access tokens: {list}. Which should stay valid? [all, none, or names; default: all]"
     ))
 }
-

@@ -3,27 +3,30 @@
 //! The store comes from this board. A running server sends it in exchange for a proof of access to
 //! its data directory, so the command needs no login, no quorum and no CA key.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
-use std::num::{NonZeroUsize};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::ffi::{OsString};
 
 use clap::{Args, CommandFactory as _};
-use serde::{Serialize};
-use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
-use solder_cluster::{board};
-use solder_config::{Settings};
-use solder_raft_store::snapshot::{self, SnapshotScope};
-use solder_backup::rotation::{Rotation};
+use serde::Serialize;
 use solder_backup::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
-use solder_backup::save::{write_full_backup};
+use solder_backup::rotation::Rotation;
+use solder_backup::save::write_full_backup;
+use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
+use solder_cluster::board;
+use solder_config::Settings;
+use solder_raft_store::snapshot::{self, SnapshotScope};
 
-use super::{SnapshotCommand};
+use super::SnapshotCommand;
 use super::save::{self, SnapshotSaveArgs};
 use crate::commands::client::{self, ClientCommand};
-use crate::support::systemd::config_copy::{ConfigCopy};
+use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::{Unit, poll};
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report, Session, Cli, argument_file};
+use crate::{
+    Cli, CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report, Session,
+    argument_file,
+};
 
 #[derive(Args)]
 pub(crate) struct BackupArgs {
@@ -91,7 +94,8 @@ fn back_up(
 
     let rotation = keep.map(|keep| Rotation::begin(path, &part.record.name, keep)).transpose()?;
     let file = rotation.as_ref().map_or(path, Rotation::file).to_owned();
-    let backup = write_full_backup(&file, &part, |output| write_store(output, &file, &board, globals))?;
+    let backup =
+        write_full_backup(&file, &part, |output| write_store(output, &file, &board, globals))?;
     let deleted = rotation.map(Rotation::finish).transpose()?.unwrap_or_default();
 
     printer.print(&FullBackupReport {
@@ -146,9 +150,6 @@ fn find_board(path: &Path) -> CliResult<LocalBoard> {
     Ok(board)
 }
 
-
-
-
 fn write_store(
     mut output: &File,
     name: &Path,
@@ -197,14 +198,14 @@ fn local_session(settings: &Settings, globals: GlobalArgs) -> CliResult<Session>
 }
 
 fn parse_job(command: &str, file: &Path) -> Option<Vec<(String, OsString)>> {
-let args = vec!["solder".into(), command.into(), format!("@{}", file.display()).into()];
-let matches = Cli::command().try_get_matches_from(argument_file::expand(args).ok()?).ok()?;
-let (_, matches) = matches.subcommand()?;
+    let args = vec!["solder".into(), command.into(), format!("@{}", file.display()).into()];
+    let matches = Cli::command().try_get_matches_from(argument_file::expand(args).ok()?).ok()?;
+    let (_, matches) = matches.subcommand()?;
 
-let mut arguments = Vec::new();
-for id in matches.ids().map(clap::Id::as_str) {
-let values = matches.try_get_raw(id).into_iter().flatten().flatten();
-arguments.extend(values.map(|value| (id.to_owned(), value.to_owned())));
-}
-Some(arguments)
+    let mut arguments = Vec::new();
+    for id in matches.ids().map(clap::Id::as_str) {
+        let values = matches.try_get_raw(id).into_iter().flatten().flatten();
+        arguments.extend(values.map(|value| (id.to_owned(), value.to_owned())));
+    }
+    Some(arguments)
 }

@@ -1,12 +1,12 @@
 //! `snapshot salvage`: saves the readable part of a damaged data directory as a snapshot.
 
-use std::path::{PathBuf};
+use std::path::PathBuf;
 
-use clap::{Args};
-use serde::{Serialize};
+use clap::Args;
+use serde::Serialize;
+use solder_backup::ca_copy;
 use solder_raft_store::snapshot::{Salvage, SnapshotScope};
-use solder_raft_store::store::{Loss};
-use solder_backup::{ca_copy};
+use solder_raft_store::store::Loss;
 
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Session};
 

@@ -2,18 +2,18 @@
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _};
-use std::os::fd::{AsFd as _};
+use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration};
+use std::time::Duration;
 
-use clap::{Args};
-use serde::{Serialize};
-use solder_base::signal::{within};
+use clap::Args;
+use serde::Serialize;
+use solder_backup::ca_copy;
+use solder_backup::save::{check_replaceable, write_error};
+use solder_base::signal::within;
 use solder_base::system::{create_temporary, rename_durably, with_suffix};
-use solder_base::types::{Bytes};
+use solder_base::types::Bytes;
 use solder_raft_store::snapshot::{self, SnapshotScope};
-use solder_backup::{ca_copy};
-use solder_backup::save::{write_error, check_replaceable};
 
 use crate::{CliError, CliResult, Format, Output, Progress, Report, Session, Status, go};
 
@@ -110,7 +110,6 @@ async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -
     ca_path.map(drop)
 }
 
-
 /// Writes the snapshot to standard output, and nothing else. A reader cannot mistake a part for the
 /// whole, because a snapshot ends with its checksum.
 async fn save_to_stdout(args: &SnapshotSaveArgs, session: &Session) -> CliResult {
@@ -158,7 +157,6 @@ fn check_single_endpoint(is_backup: bool, session: &Session) -> CliResult {
     Ok(())
 }
 
-
 /// Downloads a snapshot. If `ca_proof` shows that the caller has the CA key, the snapshot also
 /// includes the invitations and access tokens.
 async fn download(
@@ -194,15 +192,21 @@ async fn download(
 }
 
 /// Writes the server's snapshot to `output`. `name` describes `output` in errors.
-pub(super) async fn receive(output: &File, name: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliResult {
-solder_backup::download::receive(output, name, ca_proof, &session.client).await?;
+pub(super) async fn receive(
+    output: &File,
+    name: &Path,
+    ca_proof: Option<Bytes>,
+    session: &Session,
+) -> CliResult {
+    solder_backup::download::receive(output, name, ca_proof, &session.client).await?;
 
-if !session.as_etcdctl && lacks_leader(session).await {
-errln!(
+    if !session.as_etcdctl && lacks_leader(session).await {
+        errln!(
             "Warning: the board has no leader, so the snapshot is this board's local copy and may \
              lack recent writes"
-        );}
-Ok(())
+        );
+    }
+    Ok(())
 }
 
 /// Whether the connected board reports that it has no leader. The board responds from its own state
