@@ -117,7 +117,7 @@ pub fn reject_directory(path: &Path) -> CliResult {
     let mut message = format!("{} is a directory. Pass a backup file", path.display());
     let newest = rotation::newest_backups(path);
     if !newest.is_empty() {
-        message += ". The newest backup of each board is:";
+        message += ". The newest backup of each board and cluster is:";
     }
     for file in newest {
         message += &format!("\n  {}", file.display());

@@ -3,6 +3,9 @@
 //! A backup is named `BOARD-20260501T060708Z.backup`, without the colons that FAT forbids. Its time
 //! is later than that of every existing backup, even if the clock has gone back. The order of the
 //! names is therefore the order in which the backups were made.
+//!
+//! A name does not identify a cluster: a reflashed board has its old name and an empty store. So a
+//! backup is deleted only if the new backup *supersedes* it, by continuing the same history.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -17,7 +20,9 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::retry_on_intr;
 use solder_base::input::percent_encode;
 use solder_base::system::if_exists;
+use solder_cluster::startup::{BackupRelation, ClusterSummary};
 use solder_command::{CliError, CliResult, ErrorCode};
+use solder_raft_store::snapshot::{self, BlockReader, BlockSource as _};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const COMPLETE_SUFFIX: &str = ".backup";
@@ -26,10 +31,19 @@ const PARTIAL_SUFFIX: &str = ".backup.part";
 /// One new backup in a directory. No backup is deleted before [`Rotation::finish`].
 pub struct Rotation {
     file: PathBuf,
-    /// The backups that the new backup replaces.
-    surplus: Vec<PathBuf>,
+    /// The backups with this board's name, oldest first.
+    existing: Vec<PathBuf>,
+    keep: NonZeroUsize,
     /// Keeps a second command from choosing the same name, or deleting the partial file.
     _locked_dir: File,
+}
+
+/// What became of the earlier backups with this board's name.
+#[derive(Default)]
+pub struct RotationOutcome {
+    pub deleted: Vec<PathBuf>,
+    /// These are from another cluster, or unreadable. They stay, and do not count as backups.
+    pub foreign: Vec<PathBuf>,
 }
 
 impl Rotation {
@@ -53,10 +67,10 @@ impl Rotation {
             None => now,
         };
 
-        let surplus = &existing[..existing.len().saturating_sub(keep.get() - 1)];
         Ok(Rotation {
             file: series.path(time, COMPLETE_SUFFIX),
-            surplus: surplus.iter().map(|&time| series.path(time, COMPLETE_SUFFIX)).collect(),
+            keep,
+            existing: existing.iter().map(|&time| series.path(time, COMPLETE_SUFFIX)).collect(),
             _locked_dir: locked_dir,
         })
     }
@@ -66,15 +80,37 @@ impl Rotation {
         &self.file
     }
 
-    /// Deletes the oldest backups, and returns their paths. The new backup must be durable.
-    pub fn finish(self) -> CliResult<Vec<PathBuf>> {
-        for path in &self.surplus {
+    /// Deletes the oldest of the backups that the new backup supersedes. It must be durable.
+    pub fn finish(self) -> CliResult<RotationOutcome> {
+        self.finish_with(supersedes)
+    }
+
+    fn finish_with(self, supersedes: fn(&Path, &Path) -> bool) -> CliResult<RotationOutcome> {
+        let (mut surplus, foreign): (Vec<_>, Vec<_>) =
+            self.existing.into_iter().partition(|old| supersedes(&self.file, old));
+        surplus.truncate(surplus.len().saturating_sub(self.keep.get() - 1));
+
+        for path in &surplus {
             delete(path).map_err(|error| {
                 error.map_message(|reason| format!("saved {}, but {reason}", self.file.display()))
             })?;
         }
-        Ok(self.surplus)
+        Ok(RotationOutcome { deleted: surplus, foreign })
     }
+}
+
+/// Whether `new` is a later backup of the cluster of `old`, or of a cluster that was restored from
+/// there. Reads only the beginning of each store.
+fn supersedes(new: &Path, old: &Path) -> bool {
+    let (Some(new), Some(old)) = (read_cluster(new), read_cluster(old)) else { return false };
+    let has_same_ca = false;
+    new.relation_to(&old, has_same_ca) == BackupRelation::Newer
+}
+
+fn read_cluster(path: &Path) -> Option<ClusterSummary> {
+    let skip_hash_check = false;
+    let head = BlockReader::open(path, skip_hash_check).ok()?.head().ok()?;
+    Some(ClusterSummary::new(head.cluster, head.applied.index, &snapshot::members(path).ok()?))
 }
 
 /// The backups of one board in a directory, which other boards and programs may use too.
@@ -113,9 +149,21 @@ impl Series<'_> {
         times.sort_unstable();
         Ok(times)
     }
+
+    /// The readable backups that no later backup supersedes, newest first.
+    fn newest(&self) -> Vec<PathBuf> {
+        let mut newest: Vec<PathBuf> = Vec::new();
+        for time in self.list(COMPLETE_SUFFIX).unwrap_or_default().into_iter().rev() {
+            let path = self.path(time, COMPLETE_SUFFIX);
+            if read_cluster(&path).is_some() && !newest.iter().any(|new| supersedes(new, &path)) {
+                newest.push(path);
+            }
+        }
+        newest
+    }
 }
 
-/// The newest backup of each board in `dir`. Empty if the directory is unreadable.
+/// The newest backup of each board and cluster in `dir`. Empty if the directory is unreadable.
 pub fn newest_backups(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut prefixes = BTreeSet::new();
@@ -127,12 +175,7 @@ pub fn newest_backups(dir: &Path) -> Vec<PathBuf> {
         }
     }
 
-    let newest = |prefix| {
-        let series = Series { dir, prefix };
-        let time = series.list(COMPLETE_SUFFIX).ok()?.pop()?;
-        Some(series.path(time, COMPLETE_SUFFIX))
-    };
-    prefixes.into_iter().filter_map(newest).collect()
+    prefixes.into_iter().flat_map(|prefix| Series { dir, prefix }.newest()).collect()
 }
 
 fn lock(dir: &Path) -> io::Result<File> {
@@ -178,7 +221,7 @@ mod tests {
     fn back_up(dir: &TempDir, keep: usize, day: i8) {
         let rotation = begin(dir.path(), keep, day).expect("the directory exists");
         fs::write(rotation.file(), format!("day {day}")).expect("free space");
-        rotation.finish().expect("the test owns the files");
+        rotation.finish_with(|_, _| true).expect("the test owns the files");
     }
 
     /// The contents of all files, in the order of their names.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, CommandFactory as _};
 use serde::Serialize;
 use solder_backup::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
-use solder_backup::rotation::Rotation;
+use solder_backup::rotation::{Rotation, RotationOutcome};
 use solder_backup::save::write_full_backup;
 use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
 use solder_cluster::board;
@@ -38,7 +38,7 @@ pub(crate) struct BackupArgs {
     #[arg(long, conflicts_with_all = ["data_dir", "with_authority"])]
     full: bool,
     /// Treat FILE as a directory. Save BOARD-TIMESTAMP.backup there, and then delete all but this
-    /// board's last N backups.
+    /// board's last N backups. Backups of another cluster are never deleted.
     #[arg(long, value_name = "N", requires = "full")]
     keep: Option<NonZeroUsize>,
 }
@@ -96,7 +96,8 @@ fn back_up(
     let file = rotation.as_ref().map_or(path, Rotation::file).to_owned();
     let backup =
         write_full_backup(&file, &part, |output| write_store(output, &file, &board, globals))?;
-    let deleted = rotation.map(Rotation::finish).transpose()?.unwrap_or_default();
+    let RotationOutcome { deleted, foreign } =
+        rotation.map(Rotation::finish).transpose()?.unwrap_or_default();
 
     printer.print(&FullBackupReport {
         file: file.display().to_string(),
@@ -111,6 +112,13 @@ fn back_up(
         deleted,
     })?;
 
+    for file in foreign {
+        errln!(
+            "Warning: kept {}, which is from another cluster or unreadable. Delete it when you no \
+             longer need it",
+            file.display()
+        );
+    }
     if backup.cluster.has_ca() && !part.record.has_ca() {
         errln!(
             "This board has no CA key, because it is not a voter. The backup can replace this \
