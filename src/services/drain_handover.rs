@@ -34,10 +34,12 @@ pub(crate) async fn run(cluster: Cluster, data_dir: PathBuf) {
         None => Origin::Unknown,
     };
 
-    // From then on, the local store has everything from before this member joined.
+    // A member that is listed as started has everything from before it joined.
     let has_started = || cluster.started_members().iter().any(|member| member.id == cluster.id());
-    cluster.wait_listed_as_started().await;
-    cluster.wait_on_ticks(has_started).await;
+    let is_alone = cluster.named_members().into_keys().eq([cluster.id()]);
+    if !is_alone {
+        cluster.wait_on_ticks(has_started).await;
+    }
 
     while let Err(error) = take_over(&cluster, origin).await {
         log::debug!("cannot take over this board's drains yet: {error}");

@@ -59,7 +59,7 @@ impl BoardPart {
             entries: BTreeMap::new(),
             total_bytes: 0,
             referenced: BTreeSet::new(),
-            rendered: BTreeSet::new(),
+            rendered: BTreeMap::new(),
             listed: BTreeSet::new(),
             not_saved: Vec::new(),
         };
@@ -72,6 +72,7 @@ impl BoardPart {
         while let Some(path) = collector.referenced.pop_first() {
             collector.add(&path);
         }
+        let rendered = collector.add_rendered();
 
         Ok(BoardPart {
             record,
@@ -79,6 +80,7 @@ impl BoardPart {
             has_static_members: board.has_static_members(),
             config_dir: board.config_dir.clone(),
             entries: collector.entries.into_values().collect(),
+            rendered,
             units,
             not_saved: collector.not_saved,
         })
@@ -91,8 +93,9 @@ struct Collector<'a> {
     total_bytes: usize,
     /// The files that are still to be added.
     referenced: BTreeSet<PathBuf>,
-    /// The outputs of `solder render`, whose content any client can choose.
-    rendered: BTreeSet<PathBuf>,
+    /// The outputs of `solder render`, whose content any client can choose. Maps each real path to
+    /// the path in the job.
+    rendered: BTreeMap<PathBuf, PathBuf>,
     /// The directories whose files were added.
     listed: BTreeSet<PathBuf>,
     not_saved: Vec<NotSaved>,
@@ -106,7 +109,11 @@ impl Collector<'_> {
                     && let Some(job) = references::of_job(command, &file, parse)
                 {
                     self.referenced.extend(job.inputs);
-                    self.rendered.extend(job.output);
+                    if let Some(output) = job.output
+                        && let Ok(real) = output.canonicalize()
+                    {
+                        self.rendered.insert(real, output);
+                    }
                 }
             }
         }
@@ -175,6 +182,23 @@ impl Collector<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Adds the links and directories that lead to rendered files. Returns `BoardPart::rendered`.
+    fn add_rendered(&mut self) -> Vec<Entry> {
+        let mut files = Vec::new();
+        for (real, given) in self.rendered.clone() {
+            // This stops at the file itself, and in the directories that a backup leaves out.
+            let _ = self.try_add(&given);
+            let _ = self.try_add(real.parent().unwrap_or(&real));
+
+            match Entry::read(&real, self.board.owner) {
+                Ok(file) if file.has_default_access() => {}
+                Ok(file) => files.push(file.with_content(Vec::new())),
+                Err(error) => self.omit(&real, format!("its mode and owner: {error}")),
+            }
+        }
+        files
     }
 
     fn add_tree(&mut self, path: &Path) -> io::Result<()> {
@@ -311,7 +335,7 @@ impl Collector<'_> {
             Err(Omission::Packaged)
         } else if is_in(&VOLATILE_DIRS) || path.starts_with(&self.board.settings.data_dir) {
             Err(Omission::Volatile)
-        } else if self.rendered.contains(path) {
+        } else if self.rendered.contains_key(path) {
             Err(Omission::Rendered)
         } else {
             Ok(())

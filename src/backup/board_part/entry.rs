@@ -20,6 +20,8 @@ use solder_command::systemd::settings::Accounts;
 /// A board part is held in memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
+const ROOT: &str = "root";
+
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) path: PathBuf,
@@ -44,11 +46,13 @@ impl Entry {
     /// Does not follow a link at `path`. `service` is the user of the server.
     pub(super) fn read(path: &Path, service: Owner) -> io::Result<Entry> {
         let metadata = fs::symlink_metadata(path)?;
+        // A directory keeps its sticky and set-group-ID bits. No program gets extra rights.
+        let mode_mask = if metadata.is_dir() { 0o3777 } else { 0o777 };
         let mut entry = Entry {
             path: path.to_owned(),
             user: Accounts::Users.name(metadata.uid()),
             group: Accounts::Groups.name(metadata.gid()),
-            mode: metadata.mode() & 0o777,
+            mode: metadata.mode() & mode_mask,
             kind: EntryKind::Directory,
             content: Vec::new(),
         };
@@ -65,6 +69,25 @@ impl Entry {
     pub(super) fn set_content(&mut self, content: Vec<u8>) {
         self.kind = EntryKind::File { size_bytes: content.len() };
         self.content = content;
+    }
+
+    pub(super) fn with_content(mut self, content: Vec<u8>) -> Entry {
+        self.set_content(content);
+        self
+    }
+
+    /// Whether `solder-render@.service` would create the file with this owner and mode.
+    pub(super) fn has_default_access(&self) -> bool {
+        self.user == ROOT && self.group == ROOT && self.mode == 0o644
+    }
+
+    /// Whether only the owner and the group have access.
+    pub(super) fn is_private(&self) -> bool {
+        self.mode & 0o007 == 0
+    }
+
+    pub(super) fn owned_by_root(self) -> Entry {
+        Entry { user: ROOT.to_owned(), ..self }
     }
 
     /// Returns `None` if this board lacks the user. The file must not become root's instead.
@@ -113,7 +136,23 @@ impl Entry {
             }
         };
 
-        fchown(&file, Some(owner.uid), Some(owner.gid))?;
+        self.set_access(&file, owner)
+    }
+
+    /// Gives an existing directory this entry's owner and mode.
+    pub(super) fn update_directory(&self, service: Owner) -> io::Result<()> {
+        let owner = self.owner().ok_or(io::ErrorKind::InvalidInput)?;
+        let keeper = keeper(&self.path, owner.uid, service)?;
+
+        Owner { gid: owner.gid, ..keeper }.run(|| {
+            let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
+            let dir = OpenOptions::new().read(true).custom_flags(flags).open(&self.path)?;
+            self.set_access(&dir, owner)
+        })?
+    }
+
+    fn set_access(&self, file: &File, owner: Owner) -> io::Result<()> {
+        fchown(file, Some(owner.uid), Some(owner.gid))?;
         file.set_permissions(Permissions::from_mode(self.mode))?;
         file.sync_all()
     }

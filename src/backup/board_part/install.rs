@@ -179,8 +179,15 @@ fn apply(old: Option<&Entry>, new: Option<&Entry>, service: Owner) -> CliResult 
         return Ok(());
     }
 
-    // A rename cannot exchange a directory and a link.
     let is_directory = |entry: &Entry| entry.kind == EntryKind::Directory;
+    if let Some(new) = new
+        && is_directory(new)
+        && old.is_some_and(is_directory)
+    {
+        return new.update_directory(service).map_err(|error| CliError::file(&new.path, &error));
+    }
+
+    // A rename cannot exchange a directory and a link.
     if let Some(old) = old
         && (is_directory(old) || new.is_none_or(is_directory))
     {

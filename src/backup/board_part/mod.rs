@@ -10,7 +10,7 @@
 //!
 //! Root runs some of these files, so neither a client nor the service's user may choose them:
 //!
-//! - Root reads them from the local disk, and leaves out files that are rendered from the store.
+//! - Root reads them from the local disk, and leaves out the content of rendered files.
 //! - A directory of another user is read and written with that user's permissions (`entry`).
 //! - What comes from the data directory goes only to the data directory (`record`).
 //! - A backup that another user can change is rejected.
@@ -55,6 +55,10 @@ pub struct BoardPart {
     config_dir: PathBuf,
     /// A directory comes before its files.
     entries: Vec<Entry>,
+    /// The rendered files that have their own mode or owner, without their content. `solder render`
+    /// keeps both, but creates a missing file for everyone to read.
+    #[serde(default)]
+    rendered: Vec<Entry>,
     /// Solder's optional units that are enabled.
     pub units: Vec<String>,
     pub not_saved: Vec<NotSaved>,
@@ -98,7 +102,7 @@ impl BoardPart {
         check_writers(path, &file.metadata()?)?;
 
         let mut part = BoardPart::read_envelope(file, path)?;
-        for entry in &mut part.entries {
+        for entry in part.entries.iter_mut().chain(&mut part.rendered) {
             if let Ok(relative) = entry.path.strip_prefix(&part.config_dir) {
                 entry.path = board.config_dir.join(relative);
             }

@@ -1,5 +1,6 @@
 //! Compares a board part with this board. `--dry-run` prints the result, and `install` applies it.
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -20,13 +21,13 @@ pub struct PartPlan<'a> {
     pub(super) board: &'a LocalBoard,
     pub(super) changes: Vec<FileChange<'a>>,
     pub(super) units_to_enable: Vec<String>,
-    pub(super) drains: RestoredDrains,
+    pub(crate) drains: RestoredDrains,
     missing: Vec<NotSaved>,
 }
 
 pub(super) enum FileChange<'a> {
-    Create(&'a Entry),
-    Replace { old: Entry, new: &'a Entry },
+    Create(Cow<'a, Entry>),
+    Replace { old: Entry, new: Cow<'a, Entry> },
     Remove(Entry),
 }
 
@@ -52,7 +53,10 @@ impl<'a> PartPlan<'a> {
         };
         plan.remove_other_settings()?;
         for entry in &part.entries {
-            plan.compare(entry)?;
+            plan.compare(Cow::Borrowed(entry))?;
+        }
+        for file in &part.rendered {
+            plan.compare_rendered(file)?;
         }
         Ok(plan)
     }
@@ -83,8 +87,9 @@ impl<'a> PartPlan<'a> {
         Ok(())
     }
 
-    fn compare(&mut self, new: &'a Entry) -> CliResult {
+    fn compare(&mut self, new: Cow<'a, Entry>) -> CliResult {
         if new.kind == EntryKind::Directory && new.path.is_dir() {
+            self.compare_directory(new);
             return Ok(());
         }
         if new.owner().is_none() {
@@ -101,10 +106,44 @@ impl<'a> PartPlan<'a> {
 
         match self.read(&new.path)? {
             None => self.changes.push(FileChange::Create(new)),
-            Some(old) if is_equivalent(&old, new) => {}
+            Some(old) if is_equivalent(&old, &new) => {}
             Some(old) => self.changes.push(FileChange::Replace { old, new }),
         }
         Ok(())
+    }
+
+    /// An existing directory is left alone, unless its mode or owner may have protected its files.
+    fn compare_directory(&mut self, new: Cow<'a, Entry>) {
+        if new.is_private()
+            && new.owner().is_some()
+            && new.missing_group().is_none()
+            && let Ok(Some(old)) = self.read(&new.path)
+            && old.kind == EntryKind::Directory
+            && old != *new
+        {
+            self.changes.push(FileChange::Replace { old, new });
+        }
+    }
+
+    /// Gives a rendered file its mode and owner. A missing file is empty until it is rendered.
+    fn compare_rendered(&mut self, saved: &Entry) -> CliResult {
+        let dir = saved.path.parent().unwrap_or(&saved.path);
+        let creates_dir =
+            |change: &FileChange<'_>| matches!(change, FileChange::Create(new) if new.path == dir);
+        if !dir.is_dir() && !self.changes.iter().any(creates_dir) {
+            let reason = "create this rendered file with its mode and owner";
+            self.missing.push(NotSaved::new(&saved.path, reason));
+            return Ok(());
+        }
+
+        let content = self.read(&saved.path)?.map(|old| old.content).unwrap_or_default();
+        let mut new = saved.clone().with_content(content);
+        if new.owner().is_none() {
+            let reason = format!("it belongs to root, because {} does not exist here", new.user);
+            self.missing.push(NotSaved::new(&new.path, reason));
+            new = new.owned_by_root();
+        }
+        self.compare(Cow::Owned(new))
     }
 
     fn read(&self, path: &Path) -> CliResult<Option<Entry>> {

@@ -83,7 +83,7 @@ pub(super) fn of_job(command: &str, file: &Path, parse: JobParser) -> Option<Job
     for (id, value) in parse(command, file)? {
         match id.as_str() {
             "template" => files.inputs.push(dir.join(value)),
-            "file" => files.output = dir.join(value).canonicalize().ok(),
+            "file" => files.output = Some(dir.join(value)),
             "check" => files.inputs.extend(of_command(value.to_str()?)),
             _ => files.inputs.extend(of_setting(&id, value.to_str()?)),
         }

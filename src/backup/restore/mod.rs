@@ -28,7 +28,7 @@ use solder_command::systemd::{Unit, poll};
 use solder_command::{CliError, CliResult, ErrorCode};
 use solder_config::{Settings, member_options};
 use solder_raft_store::snapshot;
-use solder_services::saved_instance_ids;
+use solder_services::{RestoredDrains, saved_instance_ids};
 
 use crate::board_part::{BoardPart, Installation};
 use crate::data_dir::{self, Replacement};
@@ -120,8 +120,9 @@ impl<'a> RestoreAttempt<'a> {
             revision::warn_of_compaction(&self.settings);
         }
         let credentials = self.choose_credentials(newest, ca, choice)?;
+        let drains = self.newer_drains(current.as_ref());
         let NewData { board_name, keys, services } =
-            self.replace_data(newest, &credentials, raised)?;
+            self.replace_data(newest, &credentials, raised, drains)?;
         if let Some(installation) = &self.installation {
             installation.release()?;
         }
@@ -190,6 +191,15 @@ impl<'a> RestoreAttempt<'a> {
         (Some(current), ca)
     }
 
+    /// The board's own drains, if they are newer than the backup. A rollback of the keys neither
+    /// ends a drain nor brings an ended drain back.
+    fn newer_drains(&self, current: Option<&CurrentData>) -> Option<RestoredDrains> {
+        if !current?.is_newer() {
+            return None;
+        }
+        data_dir::inspect(&self.settings.data_dir, RestoredDrains::from_data_dir)
+    }
+
     fn choose_credentials(
         &self,
         current: Option<&CurrentData>,
@@ -219,6 +229,7 @@ impl<'a> RestoreAttempt<'a> {
         current: Option<&CurrentData>,
         credentials: &Credentials,
         raised: Option<Revision>,
+        drains: Option<RestoredDrains>,
     ) -> CliResult<NewData> {
         let dir = &self.settings.data_dir;
         let Credentials { ca, tokens, auth, .. } = credentials;
@@ -251,8 +262,13 @@ impl<'a> RestoreAttempt<'a> {
             new.clone_into(&mut options.data_dir);
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
-            if let Some(installation) = &self.installation {
+            if let Some(installation) = &mut self.installation {
+                if let Some(drains) = drains {
+                    installation.plan.drains = drains;
+                }
                 installation.write_record(new)?;
+            } else if let Some(drains) = drains {
+                drains.save(new)?;
             }
             Ok(())
         })?;
