@@ -72,12 +72,14 @@ pub enum ServeError {
     JoinFile(#[from] JoinFileError),
     #[error(transparent)]
     Join(#[from] JoinFailure),
+    #[error("cannot join, because {} has less than {needed_bytes} bytes free. Free some space", dir.display())]
+    NoSpaceToJoin { dir: PathBuf, needed_bytes: u64 },
     #[error(
         "--name={name} conflicts with --replace={replaces}. A replacement board inherits the old \
          board's name, so remove --name"
     )]
     ReplacementHasName { name: String, replaces: String },
-    /// `solder join` (also in released versions) matches "was removed from the cluster".
+    /// An older `solder join` matches "was removed from the cluster".
     #[error(
         "this board was removed from the cluster or rejected by it, so its devices stay stopped. \
          To join again, run `sudo solder join --fresh`"
@@ -88,6 +90,18 @@ pub enum ServeError {
 }
 
 impl ServeError {
+    /// Whether the cluster will never accept this board as the member that it was.
+    pub(super) fn is_rejection(&self) -> bool {
+        match self {
+            Self::Rejected
+            | Self::Bootstrap(
+                BootstrapError::Removed { .. } | BootstrapError::AlreadyBootstrapped { .. },
+            ) => true,
+            Self::Fatal(error) => error.is_rejection,
+            _ => false,
+        }
+    }
+
     /// How long to wait for the operator before the next attempt. With `None`, the process exits
     /// immediately.
     pub(super) fn retry_delay(&self) -> Option<Duration> {

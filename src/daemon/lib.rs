@@ -131,6 +131,9 @@ fn serve_with(config: ServerConfig) -> Result<(), ServeError> {
 
     let Err(error) = try_serve(config) else { return Ok(()) };
     let settings = &*current.get();
+    if error.is_rejection() {
+        notify::rejected();
+    }
 
     // A startup error may follow a power cut that left device outputs, such as a heater, on. But a
     // second server that was started by mistake must not touch the outputs of the first.

@@ -7,7 +7,7 @@ use std::env;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
-use solder_base::system::local_server::{NOT_SERVING_PREFIX, WAITING_PREFIX};
+use solder_base::system::local_server::{NOT_SERVING_PREFIX, REJECTED_ERRNO, WAITING_PREFIX};
 
 /// Returns true if a service manager, such as systemd, expects notifications from this process.
 pub fn has_service_manager() -> bool {
@@ -17,6 +17,11 @@ pub fn has_service_manager() -> bool {
 /// Reports that startup has finished, but that the board cannot serve until the operator acts.
 pub fn needs_operator(reason: &str) {
     send(&[NotifyState::Ready, NotifyState::Status(&format!("{NOT_SERVING_PREFIX}{reason}"))]);
+}
+
+/// Tells `solder join` that the board can join only without its data.
+pub fn rejected() {
+    send(&[NotifyState::Errno(REJECTED_ERRNO)]);
 }
 
 /// Reports that the board is now serving clients.

@@ -14,7 +14,7 @@ use solder_cluster::board::{self, Bootstrap, DataDir, PeerNetwork, primary_addre
 use solder_cluster::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
 use solder_cluster::startup::check_identity;
 use solder_config::{Settings, member_options};
-use solder_peer::{PeerUrl, Tls, TlsIdentity};
+use solder_peer::{PeerListener, PeerUrl, Tls, TlsIdentity};
 
 use super::error::ServeError;
 use super::foreign_data::{self, DataDecision};
@@ -236,6 +236,7 @@ impl DynamicStartup<'_> {
     /// is waiting. Returns the board's keys.
     fn join(&mut self, url: &JoinUrl) -> Result<TlsIdentity, ServeError> {
         let settings = self.settings;
+        self.check_can_start()?;
         let mut keys = TlsIdentity::open_or_create(&self.tls_dir)?;
 
         if url.token_is_secret {
@@ -267,6 +268,24 @@ impl DynamicStartup<'_> {
         self.options.start = joined.start;
         self.add_hints(joined.hints);
         Ok(keys)
+    }
+
+    /// Tries what the member needs next, so that the cluster does not admit a board that then fails.
+    fn check_can_start(&self) -> Result<(), ServeError> {
+        for url in &self.network.listen {
+            PeerListener::bind_early(url)?;
+        }
+
+        // The first segment of the WAL, and as much again for the database.
+        let needed_bytes = 2 * u64::from(self.options.storage.wal_segment_bytes);
+        let dir = &self.settings.data_dir;
+        if let Ok(disk) = rustix::fs::statvfs(dir)
+            && disk.f_blocks > 0
+            && disk.f_bavail.saturating_mul(disk.f_frsize) < needed_bytes
+        {
+            return Err(ServeError::NoSpaceToJoin { dir: dir.clone(), needed_bytes });
+        }
+        Ok(())
     }
 
     /// Makes the member bootstrap the cluster.

@@ -32,6 +32,9 @@ pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 /// `solder join` and the package's scripts match this text.
 pub const WAITING_PREFIX: &str = "waiting to ";
 
+/// The error number that a server reports to systemd if its cluster will never accept its data.
+pub const REJECTED_ERRNO: u32 = rustix::io::Errno::IDRM.raw_os_error() as u32;
+
 /// Announces the addresses at which clients are served, until the returned socket is dropped.
 pub fn announce(addresses: &[SocketAddr]) -> io::Result<Option<net::UnixDatagram>> {
     let Some(address) = local_address(addresses) else { return Ok(None) };

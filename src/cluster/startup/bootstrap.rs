@@ -34,7 +34,7 @@ pub enum BootstrapError {
         name: String,
         peer_urls: Vec<String>,
     },
-    // `solder join` (also in released versions) matches "was removed from the cluster".
+    // An older `solder join` matches "was removed from the cluster".
     #[error(
         "member {name} ({id}) was removed from the cluster, according to member {peer}. To bring \
          this board back, run `solder member add {name} --peer-urls={}`, and start the board with \
@@ -43,7 +43,7 @@ pub enum BootstrapError {
     )]
     Removed { id: NodeId, name: String, peer: NodeId, peer_urls: Vec<String> },
     /// The member has lost its data. Under its old id, it could vote twice in one term.
-    // `solder join` (also in released versions) matches "has already been bootstrapped".
+    // An older `solder join` matches "has already been bootstrapped".
     #[error(
         "member {name} ({id}) has already been bootstrapped, but its data is missing. This board \
          has lost the record of its votes, so it must not rejoin under its old ID. Run `solder \

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use solder_base::system::is_own_address;
-use solder_base::system::local_server::{NOT_SERVING_PREFIX, WAITING_PREFIX};
+use solder_base::system::local_server::{NOT_SERVING_PREFIX, REJECTED_ERRNO, WAITING_PREFIX};
 use solder_client::client::Endpoint;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::SERVER_DOWN;
@@ -31,7 +31,7 @@ const UNIT: &str = "solder.service";
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,\
                           User,Group,SupplementaryGroups,Environment,ConfigurationDirectory,\
-                          StateDirectory";
+                          StateDirectory,StatusErrno";
 
 #[derive(Debug, thiserror::Error)]
 pub enum SystemctlError {
@@ -88,6 +88,11 @@ impl Unit {
     /// The value of one of the `PROPERTIES`. It is empty if the unit does not set it.
     fn property(&self, name: &str) -> &str {
         self.properties.get(name).map_or("", String::as_str)
+    }
+
+    /// Whether the server has reported that its cluster will never accept its data.
+    fn is_rejected(&self) -> bool {
+        self.property("StatusErrno").parse() == Ok(REJECTED_ERRNO)
     }
 
     /// A file that exists while the board has only some files of a backup. systemd does not start

@@ -37,6 +37,9 @@ pub enum WaitError {
     /// The server has failed, and reported this status text to systemd.
     #[error("{status}")]
     Failed { status: String },
+    /// Like `Failed`, because the cluster will never accept the board's data.
+    #[error("{status}")]
+    Rejected { status: String },
     #[error("the service is running but does not respond: {reason}")]
     Unresponsive { reason: String },
     #[error(
@@ -124,6 +127,9 @@ pub async fn until<T>(
             UnitState::Starting(reason) => NotReady::Waiting(reason),
             UnitState::Failed(status) if status.is_empty() => {
                 return Err(WaitError::FailedSilently);
+            }
+            UnitState::Failed(status) if Unit::find().is_some_and(|now| now.is_rejected()) => {
+                return Err(WaitError::Rejected { status });
             }
             UnitState::Failed(status) => return Err(WaitError::Failed { status }),
             UnitState::Ready => match check().await {

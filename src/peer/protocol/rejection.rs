@@ -107,7 +107,7 @@ impl PeerRejection {
                  member update`",
                 caller.to, callee.from
             ),
-            // `solder join` matches "was removed from the cluster".
+            // An older `solder join` matches "was removed from the cluster".
             PeerRejection::Removed => format!(
                 "member {caller_id} was removed from the cluster. To add the board again, stop it, \
                  clear its whole data directory, and start it with a URL from `solder invite`. If \
@@ -129,7 +129,7 @@ impl PeerRejection {
                      accept more shortly"
                 )
             }
-            // `solder join` matches "has already been bootstrapped".
+            // An older `solder join` matches "has already been bootstrapped".
             PeerRejection::WipedDisk => format!(
                 "member {caller_id} has already been bootstrapped with different data. The board \
                  has lost its voting record, so it must not rejoin with its old ID. Run `solder \

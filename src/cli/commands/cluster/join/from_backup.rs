@@ -18,7 +18,7 @@ use solder_config::Settings;
 use super::config_file::ConfigFiles;
 use super::membership::{self, Membership};
 use super::wait::{self, Joined};
-use super::{JoinArgs, JoinReport, invitation, read_url};
+use super::{JoinArgs, JoinReport, invitation, issuing_ca, read_url};
 use crate::commands::cluster::restore::board_report;
 use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::systemd::{Unit, poll};
@@ -244,8 +244,15 @@ impl JoinAttempt<'_> {
         }
         self.installation.release()?;
 
-        let joined = wait::restart_and_wait(unit, settings, board::has_data(dir))
-            .map_err(|error| CliError::other(&error).with_code(error.code()))?;
+        let joined =
+            wait::restart_and_wait(unit, settings, board::has_data(dir)).map_err(|error| {
+                let mut message = error.to_string();
+                if self.action == Action::Join && issuing_ca(settings).is_some() {
+                    message += "\nThe cluster had admitted this board. On a member, find it with \
+                            `solder member list`, and run `solder member remove`";
+                }
+                CliError::other(message).with_code(error.code())
+            })?;
 
         // The data directory has the name even if the server requires a login.
         let wanted = &self.installation.plan.part.record.name;

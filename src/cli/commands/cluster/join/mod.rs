@@ -39,6 +39,10 @@ use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
 
+const ADMITTED_ADVICE: &str = "The cluster has admitted this board. To finish the join, fix the \
+    problem and run `sudo systemctl restart solder`\n\
+    To give up, run `solder member remove` with this board's name on a member";
+
 #[derive(Args)]
 pub(crate) struct JoinArgs {
     /// The URL from 'solder invite' or 'solder discovery new'. If you omit it or pass '-', Solder
@@ -118,6 +122,7 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
     }
 
     let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
+    let old_ca = issuing_ca(&settings);
     let mut backup = None;
     match join(&unit, &settings, is_fresh, &mut backup) {
         Ok(joined) => {
@@ -126,12 +131,27 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
                 backup.and_then(Replacement::commit).map(|old| old.display().to_string());
             print_result(joined, old_data, true, printer)
         }
+        // A rollback would discard the board's new identity, and leave its member in the cluster.
+        Err(JoinError::Failed(error))
+            if issuing_ca(&settings).is_some_and(|ca| backup.is_some() || Some(ca) != old_ca) =>
+        {
+            if let Some(old) = backup.and_then(Replacement::commit) {
+                errln!("This board's old data is in {}", old.display());
+            }
+            Err(error.map_message(|reason| format!("{reason}\n{ADMITTED_ADVICE}")))
+        }
         Err(error) => {
             let had_backup = backup.is_some();
             roll_back(&unit, &files, backup)?;
             Err(explain_failure(&error, had_backup))
         }
     }
+}
+
+/// The fingerprint of the CA that has admitted this board, if any has.
+fn issuing_ca(settings: &Settings) -> Option<Vec<u8>> {
+    let keys = data_dir::keys(&settings.data_dir).filter(|keys| keys.has_certificate())?;
+    Some(keys.ca_fingerprint()?.to_vec())
 }
 
 fn read_url(url_arg: Option<String>) -> CliResult<(String, JoinUrl)> {

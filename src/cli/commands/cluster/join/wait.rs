@@ -136,7 +136,9 @@ async fn poll_status(
     let conditions = client.conditions().await?;
     let find = |code| conditions.iter().find(|condition| condition.is(code));
     if let Some(ignored) = find(conditions::DISCOVERY_IGNORED) {
-        return Ok(PollResult::Done(Err(JoinError::from_server(ignored.to_string()))));
+        let error =
+            JoinError::DataConflict { reason: ignored.to_string(), reason_mentions_fresh: true };
+        return Ok(PollResult::Done(Err(error)));
     }
     if find(conditions::CLUSTER_REPLACED).is_some() {
         let error = JoinError::foreign_data("which was replaced by a recovery");
