@@ -11,6 +11,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
+use solder_base::system::local_server::REJECTED_ERRNO;
 use test_support::files::file_names;
 use test_support::server::free_address;
 use test_support::{Server, Service, assert_contains, golden};
@@ -121,6 +122,13 @@ fn restores_the_config_file_if_the_server_fails_to_join() {
     assert_eq!(fixture.config(), config_before);
     // One start with the URL, and one with the old config file.
     assert_eq!(fixture.service.start_count(), 2);
+}
+
+#[test]
+fn recognizes_a_rejected_board_whatever_its_server_says() {
+    let fixture = JoinFixture::new(&format!("{FAILING}StatusErrno={REJECTED_ERRNO}\n"));
+
+    assert_contains(&fixture.service.cli().fails(["join", &fixture.url]), "join --fresh");
 }
 
 #[test]

@@ -73,6 +73,10 @@ const LAYERS: &[LayeredDir] = &[
             &["reload"],
         ],
     },
+    LayeredDir {
+        path: "tools",
+        bottom_up: &[&["problem"], &["mirror", "queue", "render", "singleton"]],
+    },
     LayeredDir { path: "peer", bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]] },
     LayeredDir {
         path: "api",
@@ -124,6 +128,17 @@ fn layers_import_only_lower_layers() {
         }
     }
     assert!(violations.is_empty(), "move these down a layer, or pass them in: {violations:#?}");
+}
+
+/// These crates compile beside the server, and leave the command line to `cli`.
+#[test]
+fn backup_and_tools_depend_on_neither_api_nor_daemon() {
+    for name in ["backup", "tools", "command", "config"] {
+        let manifest = read(repo_path("src").join(name).join("Cargo.toml"));
+        for server in ["solder-api", "solder-daemon"] {
+            assert!(!manifest.contains(server), "{name} depends on {server}");
+        }
+    }
 }
 
 /// `cli` is not in `LAYERS`, because its modules import each other through aliases in `lib.rs`.

@@ -7,13 +7,16 @@
 //! Each board is a [`Service`]. `tests/system/recover.sh` repeats the main cases with real systemd.
 
 mod access_tokens;
+mod backup_files;
 mod bind_mount;
 mod board_record;
 mod cluster_split;
 mod data_partition;
+mod drains;
 mod full_backup;
 mod join_again;
 mod logins;
+mod membership;
 mod new_directory;
 mod purge;
 mod recover;

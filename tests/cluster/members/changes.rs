@@ -191,3 +191,17 @@ fn leader_removes_itself_and_exits() {
     cluster.put((leader + 1) % 3, "key", "after");
     cluster.server_mut(leader).wait_for_exit();
 }
+
+#[test]
+#[ignore = "slow"]
+fn follower_removes_itself_and_exits() {
+    require::solder();
+    let mut cluster = Cluster::with_voters(3);
+    wait_for_stable_connections();
+    let follower = (cluster.leader() + 1) % 3;
+
+    let response = change(&cluster, follower, "remove", &request_for(&cluster, follower)).ok();
+
+    assert_eq!(elements(&response["members"]).len(), 2, "{response}");
+    cluster.server_mut(follower).wait_for_exit();
+}

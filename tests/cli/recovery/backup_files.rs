@@ -1,0 +1,98 @@
+//! Which backups a rotation deletes, which files count as backups, and who can read restored files.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::Path;
+
+use test_support::assert_contains;
+
+use super::{restore_backup, save_backup_with_flags, start_board, stop_and_erase_data};
+
+#[test]
+fn rotation_deletes_only_backups_that_the_new_backup_supersedes() {
+    let hall = start_board("hall");
+    let dir = hall.path("backups");
+    fs::create_dir(&dir).unwrap();
+    let back_up = || {
+        let report = hall.cli().json(format!("backup --full --keep 1 {}", dir.display()));
+        report["file"].as_str().unwrap().to_owned()
+    };
+    let exists = |file: &str| Path::new(file).exists();
+    hall.cli().ok("put k precious");
+    let of_lost_cluster = back_up();
+
+    stop_and_erase_data(&hall);
+    hall.systemctl("restart");
+    hall.wait_until_ready();
+    let first_empty = back_up();
+    let second_empty = back_up();
+    assert!(exists(&of_lost_cluster) && !exists(&first_empty));
+    assert_contains(&hall.cli().fails(format!("restore {}", dir.display())), &of_lost_cluster);
+
+    restore_backup(&hall, &of_lost_cluster);
+    back_up();
+    assert!(!exists(&of_lost_cluster) && exists(&second_empty));
+}
+
+#[test]
+fn every_command_names_a_wrong_file() {
+    let hall = start_board("hall");
+    let file = hall.path("wrong").display().to_string();
+    let export = hall.cli().ok("export");
+    let json_export = hall.cli().ok("export -w json");
+    let database = fs::read(hall.path("data/db/data.mdb")).unwrap();
+    let tar = [&[0; 257][..], b"ustar\0"].concat();
+
+    for (content, name) in [
+        (&b""[..], "is empty"),
+        (b"hello\n", "a text file"),
+        (export.as_bytes(), "solder import"),
+        (json_export.as_bytes(), "solder import"),
+        (&database[..], "the database of a data directory"),
+        (&tar[..], "a tar archive"),
+        (b"PK\x03\x04", "a zip archive"),
+        (b"\xfd7zXZ\0", "compressed with xz"),
+        (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
+    ] {
+        fs::write(&file, content).unwrap();
+        assert_contains(&hall.cli().fails(["restore", &file]), name);
+    }
+
+    fs::write(&file, b"\x1f\x8b\x08\0").unwrap();
+    for command in
+        ["join --from-backup", "snapshot status", "snapshot restore", "export --backup", "import"]
+    {
+        assert_contains(&hall.cli().fails(format!("{command} {file}")), "compressed with gzip");
+    }
+}
+
+#[test]
+fn a_rendered_file_and_its_directory_stay_private() {
+    let hall = start_board("hall");
+    let mode = |name| fs::metadata(hall.path(name)).unwrap().permissions().mode() & 0o777;
+    let set_mode =
+        |name, mode| fs::set_permissions(hall.path(name), Permissions::from_mode(mode)).unwrap();
+    fs::create_dir(hall.path("render")).unwrap();
+    fs::create_dir(hall.path("app")).unwrap();
+    hall.write("render/app", "app.j2 ../link");
+    hall.write("app/secret", "sesame");
+    symlink("app/secret", hall.path("link")).unwrap();
+    set_mode("app", 0o750);
+    set_mode("app/secret", 0o600);
+    let backup = save_backup_with_flags(&hall, "backup", "--full");
+
+    // A new SD card lacks the file.
+    fs::remove_dir_all(hall.path("app")).unwrap();
+    fs::remove_file(hall.path("link")).unwrap();
+    restore_backup(&hall, &backup);
+    assert_eq!([mode("app"), mode("link")], [0o750, 0o600]);
+    assert_eq!(hall.read("app/secret"), "");
+
+    // A package has installed its default.
+    hall.write("app/secret", "default");
+    set_mode("app", 0o755);
+    set_mode("app/secret", 0o644);
+    restore_backup(&hall, &backup);
+    assert_eq!([mode("app"), mode("link")], [0o750, 0o600]);
+    assert_eq!(hall.read("app/secret"), "default");
+}
