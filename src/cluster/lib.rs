@@ -14,6 +14,7 @@
 //! | `engine` | the main thread's event loop |
 //! | `threads` | the WAL, store and flush threads |
 //! | `board` | this board's options, data directory, hardware id and addresses |
+//! | `remedy` | the choice between rejoining, recovering and restoring |
 //! | `auth`, `clock` | credentials, passwords and rights; the time of day |
 //!
 //! A module imports only those below it: see `tests/project/layers.rs`.
@@ -29,5 +30,6 @@ pub mod join;
 pub mod member;
 mod membership;
 pub mod recipes;
+pub mod remedy;
 pub mod startup;
 mod threads;

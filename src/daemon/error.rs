@@ -9,6 +9,7 @@ use solder_base::tls::{SelfSignError, TlsFileError};
 use solder_cluster::board::OpenError;
 use solder_cluster::join::{JoinFailure, JoinFileError};
 use solder_cluster::member::FatalError;
+use solder_cluster::remedy::{self, Card, Responders};
 use solder_cluster::startup::BootstrapError;
 #[cfg(feature = "gpio")]
 use solder_devices::pigpio::PigpioBindError;
@@ -82,7 +83,8 @@ pub enum ServeError {
     /// An older `solder join` matches "was removed from the cluster".
     #[error(
         "this board was removed from the cluster or rejected by it, so its devices stay stopped. \
-         To join again, run `sudo solder join --fresh`"
+         To join again, {} here",
+        remedy::choose(Card::Unusable, None, Responders::Quorum("a member"))
     )]
     Rejected,
     #[error(transparent)]

@@ -42,7 +42,7 @@ const LAYERS: &[LayeredDir] = &[
     LayeredDir {
         path: "cluster",
         bottom_up: &[
-            &["clock"],
+            &["clock", "remedy"],
             &["auth"],
             &["board"],
             &["threads"],

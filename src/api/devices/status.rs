@@ -2,6 +2,7 @@
 //! this module gives the problem its code and its fix.
 
 use solder_client::rpc::{Condition, conditions};
+use solder_cluster::remedy::{self, Card, Responders};
 use solder_device_logic::{
     Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, DeviceState,
     Level, Limit, Priority, WiringError,
@@ -112,10 +113,8 @@ fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> 
 
 /// After a restore, rules and limits work again as soon as their boards have joined.
 fn rejoin_fix(board: &str, removal: &str) -> String {
-    format!(
-        "let {board} join again: run `sudo solder join --from-backup FILE` on its new SD card, or \
-         `sudo solder join --fresh` on its old card. If {board} will never return, {removal}"
-    )
+    let rejoin = remedy::choose(Card::Unknown, None, Responders::Quorum("a member"));
+    format!("let {board} join again: {rejoin}. If {board} will never return, {removal}")
 }
 
 fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {

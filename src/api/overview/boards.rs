@@ -30,11 +30,6 @@ use crate::status::{
 /// view is shown.
 const ROLES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The fix for a lost quorum. The status shows it immediately, because its reader has time to
-/// think. Error messages mention recovery only after ten minutes.
-const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a last resort, if \
-    they are lost for good, run `sudo solder recover` on a board that is still online";
-
 /// Replaces the other fixes, because a board that is refused for its version is not lost.
 const TOO_OLD_FIX: &str = "upgrade every board that runs Solder 0.3 or older";
 
@@ -248,12 +243,24 @@ async fn fetch_conditions(api: &Api) -> Vec<Condition> {
 
     for condition in &mut all_conditions {
         if condition.is(conditions::NO_QUORUM) {
-            let has_old_members = !api.member.health().too_old_members().is_empty();
-            let fix = if has_old_members { TOO_OLD_FIX } else { NO_QUORUM_FIX };
-            fix.clone_into(&mut condition.fix);
+            condition.fix = no_quorum_fix(api);
         }
     }
     all_conditions
+}
+
+/// The status mentions recovery immediately, because its reader has time to think. Error messages
+/// do so only after ten minutes.
+fn no_quorum_fix(api: &Api) -> String {
+    let health = api.member.health();
+    if !health.too_old_members().is_empty() {
+        return TOO_OLD_FIX.to_owned();
+    }
+    format!(
+        "start the other boards, or repair the network. As a last resort, if they are lost for \
+         good, {}",
+        health.recovery_advice()
+    )
 }
 
 fn contact_of(id: NodeId, unreachable: &[NodeId], undecided: &[NodeId]) -> Contact {
@@ -333,7 +340,7 @@ fn board_conditions(
         // A board that has joined again shares its name with the member that it was before.
         let name_or_id =
             if api.member.health().has_unique_name(id) { board.name() } else { id_text };
-        let mut condition = offline_condition(&name_or_id, offline_reason, has_leader);
+        let mut condition = offline_condition(api, &name_or_id, offline_reason, has_leader);
         if api.member.health().too_old_members().contains(&id) {
             TOO_OLD_FIX.clone_into(&mut condition.fix);
         }
@@ -354,7 +361,12 @@ fn board_conditions(
     found.into_iter().map(|condition| condition.about_board(id, board.name())).collect()
 }
 
-fn offline_condition(name_or_id: &str, details: Option<&str>, has_leader: bool) -> Condition {
+fn offline_condition(
+    api: &Api,
+    name_or_id: &str,
+    details: Option<&str>,
+    has_leader: bool,
+) -> Condition {
     let details = match details {
         Some(details) => format!("offline ({details})"),
         None => "offline".to_owned(),
@@ -363,10 +375,7 @@ fn offline_condition(name_or_id: &str, details: Option<&str>, has_leader: bool) 
     // Removing a member is a write, which needs a leader.
     let mut fix = "check its power, its network and its solder service".to_owned();
     if has_leader {
-        fix += &format!(
-            ". To replace its SD card, run `sudo solder join --from-backup FILE` on the new card. \
-             If it is lost for good, run `solder member remove {name_or_id}`"
-        );
+        fix += &format!(". {}", api.member.health().replacement_advice(name_or_id));
     }
     conditions::BOARD_OFFLINE.with(details, fix)
 }

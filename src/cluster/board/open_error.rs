@@ -11,6 +11,7 @@ use solder_raft_store::store::StoreError;
 use solder_raft_store::wal::{WalDamage, WalError};
 
 use super::identity::{DATA_FORMAT, IdentityDamage};
+use crate::remedy::{self, Card, Responders};
 
 /// Why a member does not start: one line with the problem, the file, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -33,9 +34,10 @@ pub enum OpenError {
     )]
     InUse { path: PathBuf, pid: Option<u32> },
     #[error(
-        "{path} is damaged ({damage}), and Solder cannot rebuild it. Run `solder invite` on \
-         another board, then `sudo solder join --fresh` here. With a static member list, remove \
-         this member and add it again. On a single board, restore a backup"
+        "{path} is damaged ({damage}), and Solder cannot rebuild it. To fix this, {} here. With a \
+         static member list, remove this member and add it again. On a single board, {}",
+        remedy::choose(Card::Unusable, None, Responders::Quorum("another board")),
+        remedy::choose(Card::Unusable, None, Responders::None)
     )]
     DamagedIdentity { path: PathBuf, damage: IdentityDamage },
     #[error("{path} is damaged or missing. To repair it, start Solder with `auto-repair = true`")]
@@ -137,11 +139,14 @@ pub(crate) fn salvage_advice(data_dir: &Path) -> String {
 }
 
 pub(super) fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
+    let recover =
+        remedy::choose(Card::Unusable, None, Responders::Survivor("a learner that has the data"));
     let from_other_boards = if auto_repair {
-        "run `sudo solder recover` on a learner that has the data"
+        recover.to_string()
     } else {
-        "restart Solder with `auto-repair = true` if other voters have the data, or run `sudo \
-         solder recover` on a learner of the only voter"
+        format!(
+            "restart Solder with `auto-repair = true` if other voters have the data, or {recover}"
+        )
     };
     format!(
         "{from_other_boards}. On a single board, run `sudo systemctl stop solder` and `sudo solder \

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use solder_peer::KeyFile;
 
 use crate::board::data_dir::{MEMBER, tls_dir};
+use crate::remedy::{self, Card, Responders};
 
 /// A file that identifies this member or its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +25,8 @@ impl SmallFile {
     }
 
     /// What an operator can do if automatic repair is on, but the file stays damaged.
-    pub fn fix(self) -> &'static str {
-        match self {
+    pub fn fix(self) -> String {
+        let fix = match self {
             SmallFile::Identity | SmallFile::Tls(KeyFile::MemberKey) => {
                 "check that the disk is writable and not full. Do not restart Solder before the \
                  file is repaired"
@@ -37,14 +38,16 @@ impl SmallFile {
                  must then join again"
             }
             SmallFile::Tls(KeyFile::MemberCertificate) => {
-                "start a voter that runs version 0.4 or newer. Otherwise, run `solder invite` on \
-                 another board, then `sudo solder join --fresh` here"
+                let rejoin =
+                    remedy::choose(Card::Unusable, None, Responders::Quorum("another board"));
+                return format!("start a voter. If that does not help, {rejoin} here");
             }
             SmallFile::Tls(KeyFile::HttpsCaCertificate | KeyFile::HttpsCaKey) => {
                 "start another voter. If no board has the file, copy the last certificate and key \
                  of a backup's FILE.authority into it, and restart Solder"
             }
-        }
+        };
+        fix.to_owned()
     }
 }
 

@@ -10,6 +10,7 @@ use solder_client::rpc::conditions::DATA_CONFLICT;
 
 use super::Health;
 use crate::engine::Engine;
+use crate::remedy::{self, Card, Responders};
 
 /// A text lists at most this many boards.
 const LISTED_MAX: usize = 5;
@@ -101,9 +102,8 @@ fn advice(engine: &Engine) -> String {
     let best = engine.display_name(member_with_most_data(engine));
     format!(
         "{first_step}keep the copy with the most writes: stop Solder on all boards except {best}, \
-         and run `sudo solder recover` on {best} (without the service, start it once with \
-         --force-new-cluster). Then, for each other board, move its data directory to a backup, \
-         and {}",
+         and {}. Then, for each other board, move its data directory to a backup, and {}",
+        remedy::choose(Card::Member, None, Responders::Survivor(&best)),
         engine.rejoin_advice()
     )
 }

@@ -10,6 +10,7 @@ use super::Health;
 use crate::board::open_error::salvage_advice;
 use crate::board::storage_failure::StorageFailure;
 use crate::engine::Engine;
+use crate::remedy::{self, Card, Responders};
 
 /// How often damage is logged again while it lasts.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
@@ -17,13 +18,11 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 const REPAIR_IS_OFF: &str = "Solder does not repair it, because `auto-repair` is false";
 const ENABLE_REPAIR: &str = "set `auto-repair = true`, and restart Solder";
 const REPLACE_CARD: &str = "replace this board's SD card, and check its power supply";
-const RECOVER: &str = "stop Solder here, and run `sudo solder recover` on a board with intact data \
-    (without the service, start that board once with --force-new-cluster)";
 
 #[derive(Default)]
 pub(super) struct DamageReports {
     /// The path of a small file that is damaged, and the fix if its repair fails.
-    file: Option<(String, &'static str)>,
+    file: Option<(String, String)>,
     logged_at: Option<Instant>,
 }
 
@@ -43,7 +42,7 @@ impl Health {
         self.engine.storage_failure().expect("a failure is final")
     }
 
-    pub(crate) fn set_damaged_file(&self, file: Option<(String, &'static str)>) {
+    pub(crate) fn set_damaged_file(&self, file: Option<(String, String)>) {
         self.damage.borrow_mut().file = file;
     }
 
@@ -141,7 +140,7 @@ fn explain_repair(engine: &Engine) -> (String, String) {
         return (state.into(), format!("if this persists, {salvage}"));
     }
 
-    let last_resort = format!("{RECOVER}. If no board has intact data, {salvage}");
+    let last_resort = last_resort(engine);
     if !engine.has_repair_source() {
         return ("Solder cannot repair it, because no other board may vote".into(), last_resort);
     }
@@ -169,12 +168,19 @@ fn wal_condition(engine: &Engine) -> Option<Condition> {
     } else if engine.has_leader() {
         ("It is being repaired", String::new())
     } else {
-        let salvage = salvage_advice(&engine.options().data_dir);
         let fix = format!(
-            "start the other boards. If they cannot elect a leader, {RECOVER}. If no board has \
-             intact data, {salvage}"
+            "start the other boards. If they cannot elect a leader, {}",
+            last_resort(engine)
         );
         ("It will be repaired once there is a leader", fix)
     };
     Some(STORAGE_DAMAGED.with(format!("{what}. {state}"), fix))
+}
+
+fn last_resort(engine: &Engine) -> String {
+    format!(
+        "stop Solder here, and {}. If no board has intact data, {}",
+        remedy::choose(Card::Unusable, None, Responders::Survivor("a board with intact data")),
+        salvage_advice(&engine.options().data_dir)
+    )
 }

@@ -74,7 +74,11 @@ impl Health {
         let is_related = board.has_same_ca || former.has_incarnation(board.greeting.incarnation);
         let is_former_peer = is_related && board.greeting.cluster != self.engine.identity().cluster;
         if is_former_peer {
-            self.split.borrow_mut().record_former_peer(board.address, board.greeting.has_leader);
+            self.split.borrow_mut().record_former_peer(
+                &self.engine,
+                board.address,
+                board.greeting.has_leader,
+            );
         }
         is_former_peer
     }

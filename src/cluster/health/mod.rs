@@ -111,7 +111,7 @@ impl Health {
                 self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
             }
             EngineEvent::FormerPeer { address, has_leader } => {
-                self.split.borrow_mut().record_former_peer(*address, *has_leader)
+                self.split.borrow_mut().record_former_peer(&self.engine, *address, *has_leader)
             }
             EngineEvent::MembersChanged | EngineEvent::AccessRows { .. } => {}
         }

@@ -15,6 +15,7 @@ use solder_client::rpc::{Condition, conditions};
 
 use super::{Health, rollback};
 use crate::engine::REPLACE_AFTER_S;
+use crate::remedy::{self, Card, Remedy, Responders};
 
 /// The time without a leader before the reason is logged.
 const WARN_AFTER: Duration = Duration::from_secs(20);
@@ -67,6 +68,7 @@ struct VoterConnectivity {
     rolled_back: Option<RolledBackVoters>,
     /// An election would have ended long ago.
     is_overdue: bool,
+    recovery_advice: String,
 }
 
 /// The voters that cannot vote because their storage was rolled back.
@@ -143,10 +145,31 @@ impl Health {
         }
 
         let details = format!("{MISSING_VOTERS}: {}", format_missing(&missing));
-        let fix = "start the missing boards. To replace an SD card, run `sudo solder join \
-                   --from-backup FILE` on the new card. If a board is lost for good, run `solder \
-                   member remove NAME`";
+        let fix = format!("start the missing boards. {}", self.replacement_advice("NAME"));
         Some(conditions::BOARD_OFFLINE.with(details, fix))
+    }
+
+    /// What to do about an offline member while the others have a quorum.
+    pub fn replacement_advice(&self, member: &str) -> String {
+        let removal = format!("If it is lost for good, run `solder member remove {member}`");
+        let rejoin = remedy::choose(Card::New, None, Responders::Quorum("a member"))
+            .with_invitations(self.engine.member_table().uses_board_keys());
+        match rejoin {
+            Remedy::RejoinStatic { .. } => format!("{removal}. To add it again, {rejoin}"),
+            _ => format!("To replace a board's SD card, {rejoin} on the new card. {removal}"),
+        }
+    }
+
+    /// What to do if the quorum is lost for good.
+    pub fn recovery_advice(&self) -> String {
+        let engine = &self.engine;
+        let mut logs = Vec::from_iter(engine.raft().peer_log_ends());
+        let reachable = engine.reachable_peers();
+        logs.retain(|(id, last)| reachable.contains(id) && *last > engine.raft().last());
+
+        let newest = logs.into_iter().max_by_key(|&(id, last)| (last, id));
+        let name = engine.display_name(newest.map_or(engine.id(), |(id, _)| id));
+        remedy::choose(Card::Member, None, Responders::Survivor(&name)).to_string()
     }
 
     fn voter_connectivity(&self) -> VoterConnectivity {
@@ -192,6 +215,7 @@ impl Health {
             reachable,
             missing,
             rolled_back,
+            recovery_advice: self.recovery_advice(),
             is_overdue: self.outage.borrow().is_overdue(engine.election_timeout()),
         }
     }
@@ -271,8 +295,7 @@ impl VoterConnectivity {
              --consistency=s KEY` reads this board's local data",
         );
         if self.missing.iter().all(|voter| voter.unreachable_for >= RECOVER_ADVICE_AFTER) {
-            fix += ". If the boards are lost for good, run `sudo solder recover`. Without the \
-                    service, start this board once with --force-new-cluster";
+            fix += &format!(". If the boards are lost for good, {}", self.recovery_advice);
         }
         conditions::NO_QUORUM.with(details, fix)
     }
@@ -322,6 +345,7 @@ mod tests {
             missing,
             rolled_back: None,
             is_overdue: false,
+            recovery_advice: remedy::choose(Card::Member, None, Responders::None).to_string(),
         }
     }
 
@@ -383,7 +407,7 @@ mod tests {
         };
 
         assert!(!text(599).contains("--force-new-cluster"));
-        assert!(text(600).contains("start this board once with --force-new-cluster"));
+        assert!(text(600).contains("start it once with --force-new-cluster"));
     }
 
     #[test]
@@ -392,7 +416,7 @@ mod tests {
             VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
 
         let text = voters.condition().to_string();
-        assert!(text.contains("start this board once with --force-new-cluster"), "{text}");
+        assert!(text.contains("start it once with --force-new-cluster"), "{text}");
     }
 
     #[test]

@@ -16,6 +16,7 @@ use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_raft_store::raft::Notice;
 
 use crate::engine::Engine;
+use crate::remedy::{self, Card, Responders};
 
 /// How often to check whether a reminder is needed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -172,9 +173,9 @@ fn explain_only_voter(engine: &Engine, voter: &str) -> String {
     if knows_newer_data {
         format!(
             "{problem}. {newest} has newer data, up to entry {last}. To keep the newer data, stop \
-             {voter} and run `sudo solder recover` on {newest} (without the service, start it \
-             once with --force-new-cluster). To keep the older data, start {voter} with \
-             --force-new-cluster. Then join the other boards again with empty data directories"
+             {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then \
+             join the other boards again with empty data directories",
+            remedy::choose(Card::Member, None, Responders::Survivor(&newest))
         )
     } else {
         format!(
@@ -196,9 +197,8 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
     let (last, newest) = newest_log(engine);
     let newest_data = format!("{newest} has the newest known data, up to entry {last}");
     let recovery = format!(
-        "stop the other boards and run `sudo solder recover` on {newest} (without the service, \
-         start it once with --force-new-cluster). Then join the other boards again with empty \
-         data directories"
+        "stop the other boards and {}. Then join the other boards again with empty data directories",
+        remedy::choose(Card::Member, None, Responders::Survivor(&newest))
     );
 
     let needed = engine.membership().quorum_size();

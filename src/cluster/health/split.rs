@@ -12,6 +12,7 @@ use solder_base::types::notes::NO_LEADER;
 use solder_client::rpc::{Condition, conditions};
 
 use crate::engine::{Departure, Engine};
+use crate::remedy::{self, Card, Remedy, Responders, THIS_BOARD};
 
 /// A board of the old cluster tries to connect every two seconds. If it cannot, `former_peers`
 /// finds it at least every nine seconds.
@@ -44,7 +45,7 @@ impl SplitDetector {
         {
             all.push(condition);
         }
-        if let Some(condition) = self.former_peer_condition() {
+        if let Some(condition) = self.former_peer_condition(engine) {
             all.push(condition);
         }
         all
@@ -52,11 +53,12 @@ impl SplitDetector {
 
     /// Reports one former peer. A peer with a leader takes precedence, because it means that the
     /// cluster is split.
-    fn former_peer_condition(&self) -> Option<Condition> {
+    fn former_peer_condition(&self, engine: &Engine) -> Option<Condition> {
         let (address, peer) = self.former_peers.iter().max_by_key(|(_, peer)| peer.has_leader)?;
         let fix = format!(
-            "run `solder invite` here, then `sudo solder join --fresh` on each board of the old \
-             cluster. This message clears {} s after the last board has joined",
+            "{} on each board of the old cluster. This message clears {} s after the last board \
+             has joined",
+            rejoin_at(engine, THIS_BOARD),
             FORMER_PEER_TTL.as_secs()
         );
 
@@ -103,7 +105,12 @@ impl SplitDetector {
 
     /// Records a connection with a board of the old cluster. Logs an error if the address is new,
     /// or if that board has gained a leader, because both clusters then accept writes.
-    pub(super) fn record_former_peer(&mut self, address: IpAddr, has_leader: bool) {
+    pub(super) fn record_former_peer(
+        &mut self,
+        engine: &Engine,
+        address: IpAddr,
+        has_leader: bool,
+    ) {
         if self.former_peers.len() >= FORMER_PEERS_MAX {
             self.former_peers.pop_first();
         }
@@ -111,7 +118,7 @@ impl SplitDetector {
         let previous = self.former_peers.insert(address, peer);
 
         let should_log = previous.is_none_or(|previous| has_leader && !previous.has_leader);
-        if should_log && let Some(condition) = self.former_peer_condition() {
+        if should_log && let Some(condition) = self.former_peer_condition(engine) {
             log::error!("{condition}");
         }
     }
@@ -124,7 +131,7 @@ impl SplitDetector {
         }
 
         let name = engine.display_name(id);
-        let rejoin = rejoin_instructions(engine, &name);
+        let rejoin = format!("{} on each board of this cluster", rejoin_at(engine, &name));
         if !engine.has_leader() {
             let details = format!(
                 "{NO_LEADER}: this cluster was replaced. {name} was {departure}, and continues \
@@ -147,17 +154,10 @@ impl SplitDetector {
     }
 }
 
-/// How to move the boards of this cluster to the new cluster on the board `name`.
-fn rejoin_instructions(engine: &Engine, name: &str) -> String {
-    if engine.member_table().uses_board_keys() {
-        format!(
-            "run `solder invite` on {name}, then `sudo solder join --fresh` on each board of this \
-             cluster"
-        )
-    } else {
-        format!(
-            "on {name}, add each board with `solder member add`, and start it with an empty data \
-             directory"
-        )
-    }
+/// How a board of the old cluster moves to the new cluster on the board `name`.
+fn rejoin_at<'a>(engine: &Engine, name: &'a str) -> Remedy<'a> {
+    let has_invitations = engine.member_table().uses_board_keys()
+        || (engine.is_alone() && engine.options().membership.peer_network.is_some());
+    remedy::choose(Card::Member, None, Responders::Successor(name))
+        .with_invitations(has_invitations)
 }

@@ -12,6 +12,7 @@ use std::{io, thread};
 
 use clap::Subcommand;
 use solder_base::system::{act_as_owner, sync_directory};
+use solder_cluster::remedy::{self, Card, Responders};
 use solder_raft_store::snapshot;
 use solder_raft_store::store::{FileLock, Store};
 use solder_raft_store::wal::{
@@ -247,9 +248,9 @@ fn require_single_voter(plan: &SalvagePlan) -> CliResult {
         .with_code(ErrorCode::Corrupt)),
         voters => Err(CliError::other(format!(
             "{}. This board is one of {voters} voters, so it must not lose WAL entries. Start \
-             Solder, which copies them from the other voters. If those have no quorum, run \
-             `sudo solder recover` on an undamaged board",
-            plan.damage
+             Solder, which copies them from the other voters. If those have no quorum, {}",
+            plan.damage,
+            remedy::choose(Card::Unusable, None, Responders::Survivor("an undamaged board"))
         ))
         .with_code(ErrorCode::Corrupt)),
     }
