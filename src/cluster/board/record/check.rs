@@ -78,3 +78,65 @@ fn check_file(file: &CheckedFile, if_lost: &str, may_repair: bool) -> io::Result
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::board::record::{EXPIRED, RENAMED, WEAR};
+
+    /// Returns the number of repaired files.
+    fn run_check(dir: &Path) -> usize {
+        let repairs = RepairLog::load(dir, 1);
+        check(dir, &repairs, true);
+        assert_eq!(repairs.unrepaired_file.get(), None);
+        repairs.get().repaired.len()
+    }
+
+    #[test]
+    fn every_kind_corrects_one_bit_and_detects_worse_damage() {
+        for kind in KINDS.iter().filter(|kind| kind.if_lost.is_some()) {
+            let dir = tempfile::TempDir::new().unwrap();
+            let file = kind.device_file(dir.path(), "pump");
+            file.store(&serde_json::json!({ "off": true })).unwrap();
+            let intact = fs::read(file.path()).unwrap();
+
+            for bit in 0..intact.len() * 8 {
+                let mut bytes = intact.clone();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                assert_eq!(file.decode(&bytes).unwrap(), file.decode(&intact).unwrap());
+
+                bytes[(bit / 8 + 9) % intact.len()] ^= 1;
+                assert!(file.decode(&bytes).is_err(), "{}, bit {bit}", kind.path);
+                assert!(file.decode(&intact[..bit / 8]).is_err(), "{}, bit {bit}", kind.path);
+            }
+
+            fs::write(file.path(), [0; 64]).unwrap();
+            assert_eq!([run_check(dir.path()), run_check(dir.path())], [1, 0], "{}", kind.path);
+            assert!(file.read().is_err());
+        }
+    }
+
+    #[test]
+    fn an_older_file_reads_the_same_before_and_after_its_conversion() {
+        let hash = "0f".repeat(32);
+        for (kind, path, text, body) in [
+            (EXPIRED, "tls/expired-tokens", format!("{hash}\n"), format!("[\"{hash}\"]")),
+            (WEAR, "db/wear.json", "[]".into(), "[]".into()),
+            (RENAMED, RENAMED.path, "light".into(), "\"light\"".into()),
+        ] {
+            let temp = tempfile::TempDir::new().unwrap();
+            let dir = temp.path();
+            fs::create_dir(dir.join(path).parent().unwrap()).unwrap();
+            fs::write(dir.join(path), text).unwrap();
+
+            assert_eq!(kind.file(dir).read().unwrap(), Some(body.clone()));
+            assert_eq!(run_check(dir), 0);
+            assert_eq!(
+                fs::read_to_string(dir.join(kind.path)).unwrap(),
+                checksum_line::prepend(&body)
+            );
+        }
+    }
+}

@@ -151,6 +151,14 @@ fn a_token_expires_permanently_without_ntp_or_a_quorum() {
     lan.spawn(1);
     wait::until("the learner has loaded its tokens", || accepts_token(&lan, 1, &long_lived));
     assert!(!accepts_token(&lan, 1, &short_lived));
+
+    // Without that file, the learner cannot tell which of the two has expired.
+    lan.stop(1);
+    std::fs::write(lan.data_dir(1).join("past/expired-tokens"), "").unwrap();
+    lan.spawn(1);
+    assert!(!accepts_token(&lan, 1, &short_lived));
+    lan.spawn(0);
+    wait::until("the learner has a quorum", || accepts_token(&lan, 1, &long_lived));
 }
 
 #[test]

@@ -18,5 +18,6 @@ mod random_trials;
 mod random_trials_alone;
 mod rechecks;
 mod released;
+mod small_files;
 mod survival;
 mod wal;

@@ -1,5 +1,5 @@
-//! Starts from a data directory of version 0.3.0, whose database has no digests.
-//! `tests/data/README.md` lists its contents.
+//! Starts from the data directories of releases. Up to 0.3.0, the database has no digests.
+//! `tests/data/README.md` lists their contents.
 
 #![cfg(all(target_pointer_width = "64", target_endian = "little"))]
 
@@ -9,18 +9,23 @@ use test_support::{Cli, Server, assert_contains, repo_path, require};
 
 use super::card::Card;
 use super::fixture::{DAMAGED, assert_never_damaged, check_store};
+use crate::devices::fixture::{output_config, run_fail_safe_with_flags, set_config};
 
 /// What `solder endpoint hashkv` of version 0.3.0 reports for the sample.
 const RELEASED_HASH: u32 = 2_588_532_491;
 
 fn unpack_sample() -> Server {
+    unpack("0.3.0/data.tar.gz", "kitchen")
+}
+
+fn unpack(archive: &str, name: &str) -> Server {
     require::solder();
     if rustix::param::page_size() != 4096 {
         require::missing_kernel_feature("4 KiB pages");
     }
 
-    let server = Server::new().args("--name=kitchen");
-    let archive = repo_path("tests/data/0.3.0/data.tar.gz");
+    let server = Server::new().args(["--name", name]);
+    let archive = repo_path("tests/data").join(archive);
     Cli::new().program("tar").current_dir(server.dir()).ok(["-xzf", archive.to_str().unwrap()]);
     server
 }
@@ -70,4 +75,59 @@ fn data_that_cannot_be_upgraded_stays_unchanged_while_the_server_reports_why() {
     fs::remove_dir(obstacle).unwrap();
     server.start();
     assert_eq!(check_store(server.address()).unwrap()["hash"], RELEASED_HASH);
+}
+
+fn unpack_outputs(version: &str) -> Server {
+    let mut server = unpack(&format!("{version}/outputs.tar.gz"), "m0");
+    let outputs =
+        [("lamp", 17), ("pump", 18), ("heater", 22)].map(|(name, line)| output_config(name, line));
+    set_config(&mut server, &format!("gpio = 'simulated'\n{}", outputs.concat()));
+    server
+}
+
+#[track_caller]
+fn assert_guarded(server: &Server) {
+    assert_eq!(run_fail_safe_with_flags(server, "--list-guards"), "limit heater\noff pump\n");
+    server.cli().retry("gpio set m0/lamp on");
+    assert_contains(&server.cli().fails("gpio set m0/heater on"), "m0/lamp");
+    assert_eq!(server.cli().ok("gpio get m0/pump"), "off\n");
+}
+
+#[test]
+#[ignore = "needs 4 KiB pages"]
+fn every_release_keeps_its_outputs_limits_and_overrides() {
+    for (version, has_guards) in [("0.2.0", false), ("0.3.0", true), ("0.4.0", true)] {
+        let mut server = unpack_outputs(version).started();
+
+        server.cli().wait_for("gpio get m0/lamp", |stdout| stdout == "on\n");
+        server.cli().retry("service resolve web");
+        if has_guards {
+            assert_guarded(&server);
+        }
+        assert_never_damaged(server.address());
+        server.terminate();
+    }
+}
+
+/// Each obstacle leaves the files as a power cut before that write would.
+#[test]
+#[ignore = "needs 4 KiB pages"]
+fn limits_and_overrides_apply_at_each_step_of_the_conversion() {
+    let mut server = unpack_outputs("0.4.0");
+
+    for file in ["member.toml", "past/guards.json"] {
+        let obstacle = server.data_dir().join(format!("{file}.new"));
+        fs::create_dir(&obstacle).unwrap();
+        server.spawn();
+        assert_guarded(&server);
+        server.kill();
+        fs::remove_dir(obstacle).unwrap();
+    }
+
+    server.start();
+    assert_guarded(&server);
+    assert_never_damaged(server.address());
+    assert!(
+        fs::read(server.data_dir().join("past/guards.json")).unwrap().starts_with(b"# checksum")
+    );
 }

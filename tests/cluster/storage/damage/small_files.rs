@@ -1,0 +1,175 @@
+//! Damage to a small file switches no output on, and revives no access token.
+//!
+//! The tests list a real data directory, so a new kind of file must report its damage too.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use test_support::files::{copy_dir, file_names};
+use test_support::server::free_address;
+use test_support::{Cli, Server, assert_contains, require, wait};
+
+use super::devices::{COLD, set_temperature, switches};
+use super::fixture::{CARD_FAILING, DAMAGED, REPAIRED, conditions};
+use crate::devices::fixture::{install_recording_relay, run_fail_safe, set_config};
+
+const CONFIG: &str = "
+    wal-segment-bytes = '2MiB'
+    devices.temp = { sensor = '$DIR/temp' }
+    devices.heater = { command = '$DIR/relay heater' }
+    devices.pump = { command = '$DIR/relay pump' }
+    devices.lamp = { command = '$DIR/relay lamp' }
+    devices.target = { virtual = 'number', min = 0, max = 30, initial = 20 }
+";
+
+/// A rule wants the heater and the pump on, but a limit and an override keep them off.
+struct House {
+    server: Server,
+    phone: Cli,
+    revoked: Cli,
+}
+
+impl House {
+    /// Leaves the server stopped, and a copy of its data in `intact`.
+    fn new() -> House {
+        require::solder();
+        let peer = free_address();
+        let mut server = Server::new().args(format!(
+            "--name=m0 --dns=off --no-mdns --listen-peer-urls=http://{peer} \
+             --initial-advertise-peer-urls=http://{peer}"
+        ));
+        install_recording_relay(&server);
+        set_temperature(&server, COLD);
+        set_config(&mut server, CONFIG);
+        server.start();
+
+        let phone = create_token(&server, "phone --ttl 24h");
+        let revoked = create_token(&server, "stolen");
+        for command in [
+            "access revoke stolen",
+            "service add web --port 80 --check off",
+            "gpio set m0/target 21",
+            "gpio set m0/lamp off",
+            "gpio set m0/pump off --keep",
+            "gpio limit m0/heater --while 'm0/lamp on'",
+            "gpio wire m0/temp m0/heater --below 20 --until 21",
+            "gpio wire m0/temp m0/pump --below 20 --until 21",
+        ] {
+            server.cli().retry(command);
+        }
+        wait::until("the rules are saved", || server.data_dir().join("past/rules.json").exists());
+        server.terminate();
+
+        copy_dir(&server.data_dir(), &server.path("intact"));
+        House { server, phone, revoked }
+    }
+
+    /// Starts the server with one damaged file. Only `devices.live` is damaged without a reboot.
+    fn start_with(&mut self, file: &str, damage: fn(&mut Vec<u8>)) {
+        let data_dir = self.server.data_dir();
+        self.server.kill();
+        fs::remove_dir_all(&data_dir).unwrap();
+        copy_dir(&self.server.path("intact"), &data_dir);
+
+        let mut bytes = fs::read(data_dir.join(file)).unwrap();
+        damage(&mut bytes);
+        fs::remove_file(data_dir.join("devices.live")).unwrap();
+        fs::write(data_dir.join(file), bytes).unwrap();
+        run_fail_safe(&self.server);
+        self.server.spawn();
+    }
+
+    #[track_caller]
+    fn assert_safe(&self, file: &str) {
+        let cli = self.server.cli();
+        // The result of a command shows that the outputs have started.
+        cli.retry("gpio set m0/lamp off");
+        cli.wait_for("gpio get m0/temp", |stdout| stdout.contains(COLD));
+        cli.fails("gpio set m0/heater on");
+        for output in ["heater", "pump", "lamp"] {
+            assert!(switches(&self.server, output).is_empty(), "{file}: the {output} came on");
+        }
+
+        // A single board cannot replace a lost key, and then serves no remote client.
+        if !file.starts_with("tls/") {
+            self.phone.retry("get key");
+        }
+        assert!(!self.revoked.run("get key --command-timeout=1s").is_success(), "{file}");
+    }
+
+    #[track_caller]
+    fn wait_for_report(&self, file: &str) {
+        wait::until(&format!("the status names {file}"), || {
+            let codes = [DAMAGED, REPAIRED, "services-file-damaged"];
+            let found = conditions(self.server.address(), &codes).unwrap_or_default();
+            found.iter().any(|condition| condition.to_string().contains(file))
+        });
+    }
+
+    fn check_each_file(&mut self, damage: fn(&mut Vec<u8>)) {
+        let intact = self.server.path("intact");
+        for path in small_files(&intact) {
+            let file = path.strip_prefix(&intact).unwrap().to_str().unwrap();
+            println!("damaging {file}");
+            self.start_with(file, damage);
+            self.assert_safe(file);
+
+            let is_history = file.starts_with("past/2");
+            let has_no_content = file.ends_with("LOCK") || file.ends_with(".restarts");
+            if !is_history && !has_no_content && file != "devices.live" {
+                self.wait_for_report(file);
+            }
+        }
+    }
+}
+
+fn create_token(server: &Server, args: &str) -> Cli {
+    let url = server.cli().ok(format!("access new {args}"));
+    let (_, path) = url.trim().split_once("/access/").unwrap();
+    Cli::new().endpoint(format!("https://{}/access/{path}", server.address()))
+}
+
+/// Lists all files that have content, except the WAL and the database.
+fn small_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for name in file_names(dir).iter().filter(|name| *name != "wal" && *name != "data.mdb") {
+        let path = dir.join(name);
+        if path.is_dir() {
+            files.extend(small_files(&path));
+        } else if fs::metadata(&path).unwrap().len() > 0 {
+            files.push(path);
+        }
+    }
+    files
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_flipped_bit_in_any_small_file_is_harmless_and_reported() {
+    House::new().check_each_file(|bytes| {
+        let override_at = bytes.windows(5).position(|word| word == b"off\":");
+        let offset = override_at.unwrap_or(bytes.len() * 3 / 4);
+        bytes[offset] ^= 1;
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_file_is_harmless_and_counts_as_damage_only_once() {
+    let mut house = House::new();
+    fs::write(house.server.path("intact/past/expired-tokens"), "?").unwrap();
+
+    for file in ["past/guards.json", "past/saved-access", "past/expired-tokens", "devices.toml"] {
+        house.start_with(file, Vec::clear);
+        house.assert_safe(file);
+        house.wait_for_report(&format!("{file} (its content was lost"));
+    }
+
+    house.server.terminate();
+    house.server.start();
+    assert!(house.server.conditions(CARD_FAILING).is_empty());
+
+    house.server.set_env("SOLDER_AUTO_REPAIR", "false");
+    house.start_with("past/guards.json", Vec::clear);
+    assert_contains(&house.server.wait_for_condition(DAMAGED).to_string(), "auto-repair");
+}
