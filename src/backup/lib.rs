@@ -1,6 +1,7 @@
 //! Backups, restores, recovery and the import of etcd's snapshots. This crate is internal.
 //!
 //! `solder-cli` parses the flags, asks the operator and prints the results.
+//! [`solder_cluster::remedy`] chooses between rejoining, recovering and restoring.
 //!
 //! | job | modules |
 //! |---|---|
@@ -9,9 +10,6 @@
 //! | Asking the other boards | `survey` |
 //! | Starting a new cluster | `restore`, `recover`, `revision`, `tokens` |
 //! | Changing this board, and undoing that | `data_dir`, `service` |
-
-#[macro_use(errln)]
-extern crate solder_command;
 
 pub mod board_part;
 pub mod ca_copy;
@@ -27,3 +25,4 @@ pub mod save;
 pub mod service;
 pub mod survey;
 pub mod tokens;
+pub mod warning;

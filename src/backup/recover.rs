@@ -13,6 +13,7 @@
 use async_io::block_on;
 use solder_base::system::{Owner, act_as_owner};
 use solder_cluster::board;
+use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
 use solder_cluster::startup::{self, Predecessor, Recovery};
 use solder_command::systemd::Unit;
 use solder_command::{CliError, CliResult, ErrorCode};
@@ -23,33 +24,51 @@ use crate::data_dir::{self, Replacement};
 use crate::revision;
 use crate::survey::SurveyReport;
 use crate::survey::members::{self, MemberResponses};
-use crate::survey::probe::{ClusterProbe, ProbedBoard};
+use crate::survey::probe::ClusterProbe;
 use crate::tokens::{self, TokenPrompt};
 
-/// Refuses if recovery is not needed, or would discard newer data on a reachable board. Also
-/// refuses if another board has been recovered already. Newer data is an obstacle only if
-/// `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards and decides.
+/// Refuses unless a recovery on this board is the remedy. Newer data on another board is an obstacle
+/// only if `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards.
 pub fn check_recoverable(
     probe: &ClusterProbe,
     is_in_conflict: bool,
     is_unattended: bool,
 ) -> CliResult {
-    let ClusterProbe { own, is_voter, others } = probe;
+    let responders = responders(probe, is_in_conflict);
+    let remedy =
+        remedy::choose(Card::Member, None, responders).with_invitations(probe.has_invitations);
+    let message = match responders {
+        Responders::Successor(name) => {
+            format!("{name} has been recovered already. To join it, {remedy} here")
+        }
+        Responders::Quorum(_) if probe.others.is_empty() => format!(
+            "this board is alone in its cluster, and so still has a quorum. If its SD card is \
+             new, {}, which first looks for the old cluster",
+            remedy::choose(Card::New, None, Responders::None)
+        ),
+        Responders::Quorum(_) => format!(
+            "the cluster still has a quorum of online voters, so {remedy}. If it reports \
+             rolled-back storage, stop the other boards and try again"
+        ),
+        Responders::Survivor(name) if is_unattended => {
+            format!("{name} is running and has newer data. To keep that data, {remedy}")
+        }
+        Responders::Survivor(_) | Responders::None => return Ok(()),
+    };
+    Err(CliError::other(message).with_code(ErrorCode::Rejected))
+}
+
+fn responders(probe: &ClusterProbe, is_in_conflict: bool) -> Responders<'_> {
+    let ClusterProbe { own, is_voter, others, .. } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
 
     // A recovery gives a board a new cluster ID.
-    let recovered = online().find(|(_, state)| state.cluster != own.cluster);
-    if let Some((ProbedBoard { name, .. }, _)) = recovered {
-        return Err(CliError::other(format!(
-            "{name} has been recovered already. Run `solder invite` there, then `sudo solder join \
-             --fresh` here"
-        ))
-        .with_code(ErrorCode::Rejected));
+    if let Some((board, _)) = online().find(|(_, state)| state.cluster != own.cluster) {
+        return Responders::Successor(&board.name);
     }
-
     // Even the only voter cannot serve during a conflict.
     if is_in_conflict && online().next().is_none() {
-        return Ok(());
+        return Responders::None;
     }
 
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
@@ -57,23 +76,16 @@ pub fn check_recoverable(
         usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
     let has_leader = own.has_leader || online().any(|(_, state)| state.has_leader);
     if has_leader || voters_online > voters / 2 {
-        return Err(CliError::other(
-            "the cluster still has a quorum of online voters. Run `solder status` to see what to \
-             do. If it reports rolled-back storage, stop the other boards and try again",
-        )
-        .with_code(ErrorCode::Rejected));
+        return Responders::Quorum(THIS_BOARD);
     }
 
     // `memory.last` is the position of a board's last Raft log entry.
-    let newer = online().find(|(_, state)| state.memory.last > own.memory.last);
-    if is_unattended && let Some((board, _)) = newer {
-        return Err(CliError::other(format!(
-            "{} is running and has newer data. Run `sudo solder recover` there instead",
-            board.name
-        ))
-        .with_code(ErrorCode::Rejected));
+    match online().max_by_key(|(_, state)| state.memory.last) {
+        Some((board, state)) if state.memory.last > own.memory.last => {
+            Responders::Survivor(&board.name)
+        }
+        _ => Responders::None,
     }
-    Ok(())
 }
 
 /// The result of converting this board's data.

@@ -14,7 +14,9 @@ use solder_cluster::clock;
 use solder_config::Settings;
 
 use crate::file::{Backup, BackupFile};
+use crate::restore::RestoreOptions;
 use crate::survey::Survey;
+use crate::warning::Warning;
 
 /// The years 2025 to 2199. Any other date is wrong. The end is far below 2^53, up to which
 /// JavaScript and jq represent integers exactly.
@@ -32,65 +34,59 @@ pub const BUMP_MAX: i64 = 1_000_000_000_000_000;
 const HOUR_US: i64 = 3_600_000_000;
 
 /// Returns the revision of a restored cluster. `None` keeps the backup's revision and history.
-/// `bump` is `--bump-revision`.
-pub fn for_restore(
+pub(crate) fn for_restore(
     settings: &Settings,
     backup: &Backup,
     survey: &Survey,
-    bump: Option<i64>,
+    options: &RestoreOptions,
+    warnings: &mut Vec<Warning>,
 ) -> Option<Revision> {
     let saved = backup.contents.head.revision;
+    let highest = survey.revision;
+    let bump = options.bump_revision;
     let is_static = settings.peers.initial_cluster.len() > 1;
 
     // Clients that move from etcd resume their watches.
     let is_etcd = matches!(backup.file, BackupFile::Etcd(_));
-    if is_etcd && bump.is_none() && (is_static || survey.revision == saved) {
+    if is_etcd && bump.is_none() && (is_static || highest == saved) {
         return None;
     }
+
+    // The raised revision makes all of the backup's history old enough to be compacted.
+    if options.keep_history
+        && let Some(AutoCompaction::Revisions(count)) = settings.store.auto_compaction
+    {
+        warnings.push(Warning::ShortHistory(count));
+    }
     if is_static {
-        return Some(for_static_member(saved, survey.revision, bump));
+        return Some(for_static_member(saved, highest, bump, warnings));
     }
 
-    let requested = Revision(saved.0.saturating_add(bump.unwrap_or(0)));
-    Some(raise(survey.revision, unix_time_us()).max(requested))
-}
-
-/// Warns if the raised revision makes all of the backup's history old enough to be compacted.
-pub fn warn_of_compaction(settings: &Settings) {
-    if let Some(AutoCompaction::Revisions(count)) = settings.store.auto_compaction {
-        errln!(
-            "Warning: this board keeps only the last {count} revisions, so it discards the \
-             backup's history within minutes. To keep the history, set auto-compaction-retention \
-             to 0 and restart Solder"
-        );
+    // Without a complete survey, only the clock keeps revisions from repeating.
+    let now_us = unix_time_us();
+    let is_clock_reliable = is_usable(now_us, highest) && clock::confirm_locally() != Some(false);
+    if survey.report.revocations_may_be_missing && !is_clock_reliable {
+        warnings.push(Warning::UnconfirmedDate);
     }
-}
-
-/// Whether only the clock keeps revisions from repeating, and that clock may be wrong.
-pub fn depends_on_unconfirmed_date(survey: &Survey) -> bool {
-    let is_clock_reliable =
-        is_usable(unix_time_us(), survey.revision) && clock::confirm_locally() != Some(false);
-    survey.report.revocations_may_be_missing && !is_clock_reliable
+    Some(raise(highest, now_us).max(Revision(saved.0.saturating_add(bump.unwrap_or(0)))))
 }
 
 /// Static members must all reach the same revision. They have only the backup and the flags in
 /// common, so neither the clock nor a board's data may count.
-fn for_static_member(saved: Revision, highest: Revision, bump: Option<i64>) -> Revision {
+fn for_static_member(
+    saved: Revision,
+    highest: Revision,
+    bump: Option<i64>,
+    warnings: &mut Vec<Warning>,
+) -> Revision {
     let raised = Revision(saved.0.saturating_add(bump.unwrap_or(FIXED_BUMP)));
     if raised < highest {
         // Round up, so that all boards suggest the same number.
         let needed = ((highest.0 - saved.0) / FIXED_BUMP + 2).saturating_mul(FIXED_BUMP);
-        errln!(
-            "Warning: the cluster had already reached revision {highest}, so fencing revisions \
-             will repeat. To prevent that, restore every board with `--bump-revision {needed}`"
-        );
+        warnings.push(Warning::RevisionsRepeat { highest, needed });
     } else if bump.is_none() {
         // A new SD card has no record of an earlier restore.
-        errln!(
-            "If the cluster was already restored or recovered since this backup, fencing revisions \
-             will repeat. In that case, restore every board with the same `--bump-revision N`, \
-             where N is above every revision that clients have seen"
-        );
+        warnings.push(Warning::RevisionsMayRepeat);
     }
     raised
 }

@@ -59,19 +59,9 @@ pub async fn poll_serving(
     }
 }
 
-/// Rolls back to the old data, and returns an error that reports both the failure and the result of
-/// the rollback. `verb` completes the sentence "Nothing was ...".
+/// Rolls back to the old data and files, and returns an error that reports both the failure and the
+/// result of the rollback. `verb` completes the sentence "Nothing was ...".
 pub fn roll_back(
-    unit: &Unit,
-    replacement: Option<Replacement>,
-    error: CliError,
-    verb: &str,
-) -> CliError {
-    roll_back_board(unit, replacement, None, error, verb)
-}
-
-/// Like `roll_back`, but also undoes the installation of a board part.
-pub fn roll_back_board(
     unit: &Unit,
     replacement: Option<Replacement>,
     installation: Option<Installation<'_>>,

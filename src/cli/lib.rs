@@ -82,7 +82,7 @@ enum Command {
     ///
     /// The server accepts etcd's flags. By default, it listens for clients on 127.0.0.1:2379.
     Serve(solder_config::Flags),
-    /// Join a cluster using an invite URL
+    /// Join a cluster using an invite URL, or replace a dead SD card
     ///
     /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd
     /// service on this board.
@@ -90,17 +90,22 @@ enum Command {
     /// The command saves the URL in the config file, restarts the service, and exits when the board
     /// is a member. Until then, 'systemctl status solder' shows what the board is waiting for, and
     /// clients get status 503. On a running member of the URL's cluster, the command does nothing.
+    #[command(after_help = help::AFTER_A_LOSS)]
     Join(join::JoinArgs),
-    /// Back up the whole store to a snapshot file
+    /// Back up the store, or with --full the whole board
     ///
-    /// 'sudo solder backup --full FILE' also saves what a new SD card needs to become this board.
-    /// To restore a file, run 'sudo solder restore FILE'.
+    /// Run 'sudo solder backup --full FILE' on each board. Only a full backup has what a new SD card
+    /// needs to become this board, such as its devices.
     ///
     /// Without --full, this is like 'solder snapshot save', but uses the first endpoint that works.
     /// 'solder backup -' writes the snapshot to standard output.
     #[command(mut_arg("file", |file| file.required(true)))]
+    #[command(after_help = help::AFTER_A_LOSS)]
     Backup(snapshot::full::BackupArgs),
-    /// Restore this board from a snapshot
+    /// Start a new cluster from a backup, if all boards are lost
+    ///
+    /// On a member, this rolls back to the backup, and the other boards must then join again. On a
+    /// new SD card, the command stops if the backup's cluster still has a quorum.
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this
     /// board.
@@ -122,6 +127,7 @@ enum Command {
     /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
     /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
     /// the board has either the old or the new data. If it has the old data, run the command again.
+    #[command(after_help = help::AFTER_A_LOSS)]
     Restore(restore::RestoreArgs),
     /// Recover from a lost quorum using only this board
     ///
@@ -132,6 +138,7 @@ enum Command {
     /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
     /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
     /// the board has either the old or the new data. If it has the old data, run the command again.
+    #[command(after_help = help::AFTER_A_LOSS)]
     Recover(restore::recover::RecoverArgs),
     /// Print keys as a text file for version control
     ///
@@ -358,7 +365,7 @@ fn command(as_etcdctl: bool) -> clap::Command {
 
     let examples: Vec<&str> = help::EXAMPLES.lines().collect();
     let command = help::with_examples("solder", command, &examples);
-    help::grouped(command, help::GET_STARTED)
+    help::grouped(command, &format!("{}{}\n\n", help::GET_STARTED, help::AFTER_A_LOSS))
 }
 
 /// The full names of the commands that have no subcommands, such as `member add`. Tests use this

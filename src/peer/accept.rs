@@ -184,7 +184,11 @@ async fn serve_member(
         peer.close_stale_connections(theirs.start);
     }
 
-    let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
+    let mut ours = shared.greeting(theirs.from, theirs.purpose, refusal);
+    // A recovery removes all other members. See `is_split_by_recovery`.
+    if theirs.cluster != ours.cluster && shared.has_removed(theirs.from) {
+        ours.your_incarnation = theirs.incarnation;
+    }
     report_caller(shared, &stream, &ours, &theirs, address);
     if refusal.is_some() {
         return refuse(shared, stream, ours).await;

@@ -22,8 +22,9 @@ use solder_services::UNITS_DIR;
 
 use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;
-use super::units::{BACKUP_TIMER, missing_backup_dir};
+use super::units::BACKUP_TIMER;
 use super::{PartPlan, PartReport, Stage};
+use crate::warning::Warning;
 
 /// In the config directory, `replaced.old-DATE` keeps the previous files under their full paths.
 pub(super) const REPLACED_DIR: &str = "replaced";
@@ -118,14 +119,14 @@ impl<'a> Installation<'a> {
 
     /// Starts the units. The board is restored even if a unit fails.
     pub fn finish(self, data_dir: &Path) -> PartReport {
-        self.warn_about_backup_dir();
         let mut report = self.plan.report();
+        report.warnings.extend(self.missing_backup_dir().map(Warning::MissingBackupDir));
         report.old_files = self.old_files;
 
         let verb = if self.plan.changes.is_empty() { "start" } else { "restart" };
         for unit in &self.plan.part.units {
             if progress::during("starting the units", || systemctl(&[verb, unit])).is_err() {
-                errln!("Warning: {unit} did not start. See `journalctl -u {unit}`");
+                report.warnings.push(Warning::UnitFailed(unit.clone()));
                 report.failed_units.push(unit.clone());
             }
         }
@@ -136,17 +137,10 @@ impl<'a> Installation<'a> {
         report
     }
 
-    fn warn_about_backup_dir(&self) {
-        if self.plan.part.units.iter().any(|unit| unit == BACKUP_TIMER)
-            && let Ok(settings) = fs::read_to_string(self.plan.board.config_dir.join("backup"))
-            && let Some(dir) = missing_backup_dir(&settings)
-        {
-            errln!(
-                "Warning: daily backups will fail, because {} does not exist. Mount its disk, or \
-                 create the directory",
-                dir.display()
-            );
-        }
+    fn missing_backup_dir(&self) -> Option<PathBuf> {
+        let has_timer = self.plan.part.units.iter().any(|unit| unit == BACKUP_TIMER);
+        let settings = fs::read_to_string(self.plan.board.config_dir.join("backup")).ok()?;
+        missing_backup_dir(&settings).filter(|_| has_timer).map(Path::to_owned)
     }
 
     /// Brings the previous files and units back.

@@ -15,6 +15,7 @@ use super::entry::{Entry, EntryKind};
 use super::hostname::HostnameMismatch;
 use super::units::{self, list, name};
 use super::{BoardPart, LocalBoard, NotSaved, join_settings};
+use crate::warning::Warning;
 
 pub struct PartPlan<'a> {
     pub part: &'a BoardPart,
@@ -23,6 +24,7 @@ pub struct PartPlan<'a> {
     pub(super) units_to_enable: Vec<String>,
     pub(crate) drains: RestoredDrains,
     missing: Vec<NotSaved>,
+    warnings: Vec<Warning>,
 }
 
 pub(super) enum FileChange<'a> {
@@ -47,6 +49,7 @@ impl<'a> PartPlan<'a> {
             part,
             board,
             changes: Vec::new(),
+            warnings: Vec::new(),
             units_to_enable: disabled.cloned().collect(),
             drains: RestoredDrains::select(store.head.cluster, member, store.keys.values()),
             missing: missing.cloned().collect(),
@@ -98,10 +101,8 @@ impl<'a> PartPlan<'a> {
             return Ok(());
         }
         if let Some(group) = new.missing_group() {
-            errln!(
-                "Warning: there is no group {group}, so {} gets root's group",
-                new.path.display()
-            );
+            self.warnings
+                .push(Warning::MissingGroup { group: group.to_owned(), path: new.path.clone() });
         }
 
         match self.read(&new.path)? {
@@ -158,6 +159,7 @@ impl<'a> PartPlan<'a> {
             enabled_units: self.units_to_enable.clone(),
             missing: self.missing.clone(),
             hostname: HostnameMismatch::find(&host_name(), &self.part.hostname),
+            warnings: self.warnings.clone(),
             ..PartReport::default()
         };
 
@@ -201,4 +203,6 @@ pub struct PartReport {
     pub old_files: Option<PathBuf>,
     /// The units that are enabled, but did not start.
     pub failed_units: Vec<String>,
+    #[serde(skip)]
+    pub warnings: Vec<Warning>,
 }

@@ -28,7 +28,7 @@ const CHUNK_BYTES: u64 = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HashCheck {
     Required,
-    /// Verify the hash if there is one, and print a warning otherwise.
+    /// Verify the hash if there is one.
     Optional,
     Skipped,
 }
@@ -48,13 +48,9 @@ pub(super) fn open(path: &Path, check: HashCheck) -> Result<Database, ImportErro
     let database = Database::open(file.try_clone()?, database_bytes)?;
 
     match (trailer_bytes, check) {
-        (_, HashCheck::Skipped) => {}
+        (_, HashCheck::Skipped) | (0, HashCheck::Optional) => {}
         (SHA_BYTES, _) => verify_sha(&file, database_bytes)?,
         (0, HashCheck::Required) => return Err(ImportError::MissingHash),
-        (0, HashCheck::Optional) => errln!(
-            "Warning: {} has no sha256 checksum, so damaged values cannot be detected",
-            path.display()
-        ),
         _ => return Err(Damaged("the file is truncated or has trailing data")),
     }
     Ok(database)
@@ -73,4 +69,9 @@ fn verify_sha(file: &File, database_bytes: u64) -> Result<(), ImportError> {
         return Err(Damaged("the sha256 checksum is wrong"));
     }
     Ok(())
+}
+
+/// Whether the file of a valid snapshot ends with a SHA-256.
+pub fn has_hash(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.len() % SECTOR_BYTES == SHA_BYTES)
 }

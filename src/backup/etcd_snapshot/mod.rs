@@ -27,7 +27,7 @@ use solder_raft_store::snapshot::{
 
 use self::bbolt::{Cursor, Database};
 use self::error::ImportError;
-pub use self::file::HashCheck;
+pub use self::file::{HashCheck, has_hash};
 use self::scan::Contents;
 
 /// The imported data counts as the first entry of the new Raft log. A member that joins later lacks

@@ -25,6 +25,7 @@ use solder_command::{CliError, CliResult, ErrorCode};
 
 use crate::file::Backup;
 use crate::tokens::{self, TokenPrompt};
+use crate::warning::Warning;
 
 /// The data that a restore replaces.
 #[derive(Clone)]
@@ -75,12 +76,14 @@ pub fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> AuthStat
 }
 
 /// The access tokens and invitations of the restored cluster.
+#[derive(Default)]
 pub struct ChosenTokens {
     pub kept: InheritedTokens,
     /// The tokens that are left out, although they were not revoked or rejected.
     pub left_out: TokenLedger,
     /// The backup has tokens that are left out only because the operator made no choice.
     pub has_unchosen: bool,
+    pub warning: Option<Warning>,
 }
 
 /// Chooses the tokens and invitations. `choice` is the operator's selection of tokens (`all`,
@@ -102,11 +105,7 @@ pub fn choose_tokens(
     let mut ledger = cluster.left_out.with(valid);
     if !keeps_certificate {
         check_tokens_may_be_lost(backup, choice.as_deref())?;
-        return Ok(ChosenTokens {
-            kept: InheritedTokens::default(),
-            left_out: ledger,
-            has_unchosen: false,
-        });
+        return Ok(ChosenTokens { left_out: ledger, ..ChosenTokens::default() });
     }
 
     // Collect the candidates: the most recent set of tokens, and the backup's unrevoked tokens.
@@ -117,7 +116,7 @@ pub fn choose_tokens(
     if let Some(related) = current.filter(|current| current.is_related()) {
         kept.add_missing_tokens(&related.store.inherited, &unrevoked);
     }
-    add_doubtful_tokens(&mut kept, backup, &ledger, choice.as_deref());
+    let warning = add_doubtful_tokens(&mut kept, backup, &ledger, choice.as_deref());
 
     // Keep the candidates that the operator selects. Without a selection, keep only tokens that are
     // known to be unrevoked. A full backup must not lock clients out, so the survey only warns.
@@ -139,7 +138,7 @@ pub fn choose_tokens(
     let is_unchosen = |name| unrevoked.contains(name) && !decided.contains(name);
     let saved = backup.tokens.token_names();
     let has_unchosen = saved.iter().any(is_unchosen);
-    Ok(ChosenTokens { kept, left_out: ledger, has_unchosen })
+    Ok(ChosenTokens { kept, left_out: ledger, has_unchosen, warning })
 }
 
 /// If only the name of a lost token is known, the backup's token may be its revoked predecessor. So
@@ -149,7 +148,7 @@ fn add_doubtful_tokens(
     backup: &Backup,
     ledger: &TokenLedger,
     choice: Option<&str>,
-) {
+) -> Option<Warning> {
     let mut doubtful = ledger.names(TokenState::Doubtful, &backup.cluster, &backup.tokens);
     doubtful.retain(|name| !backup.cluster.omitted_tokens.contains(name));
     let choice = input::unquote(choice.unwrap_or_default());
@@ -159,14 +158,7 @@ fn add_doubtful_tokens(
 
     let present = kept.token_names();
     doubtful.retain(|name| !present.contains(name));
-    if !doubtful.is_empty() {
-        errln!(
-            "These access tokens are left out, because they may have been revoked and created \
-             again since the backup: {}\nIf they were not, restore with `--accesses NAMES`, and \
-             name every token to keep",
-            doubtful.join(", ")
-        );
-    }
+    (!doubtful.is_empty()).then_some(Warning::DoubtfulTokens(doubtful))
 }
 
 /// A full backup is expected to restore the tokens, but that of a learner has no CA key.

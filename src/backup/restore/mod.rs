@@ -17,6 +17,7 @@
 
 pub mod access;
 pub mod offline;
+pub mod preview;
 
 use async_signal::Signals;
 use solder_base::system::act_as_owner;
@@ -24,39 +25,21 @@ use solder_base::types::{AuthState, Revision};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{InheritedTokens, Predecessor, RestoreConfig};
+use solder_command::CliResult;
 use solder_command::systemd::{Unit, poll};
-use solder_command::{CliError, CliResult, ErrorCode};
 use solder_config::{Settings, member_options};
 use solder_raft_store::snapshot;
 use solder_services::{RestoredDrains, saved_instance_ids};
 
-use crate::board_part::{BoardPart, Installation};
+use crate::board_part::Installation;
 use crate::data_dir::{self, Replacement};
 use crate::file::Backup;
 use crate::restore::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
 use crate::revision;
 use crate::service::{Readiness, poll_serving};
-use crate::survey::{Survey, SurveyReport, original_board};
+use crate::survey::{Survey, SurveyReport};
 use crate::tokens::TokenPrompt;
-
-/// Fails if the backup's board responds from another SD card.
-pub fn check_name_is_free(
-    part: &BoardPart,
-    settings: &Settings,
-    backup: &Backup,
-    ca: Option<&CaBackup>,
-) -> CliResult {
-    let name = &part.record.name;
-    if !original_board::is_running(part, settings, backup, ca) {
-        return Ok(());
-    }
-
-    Err(CliError::other(format!(
-        "{name} is still running, and two boards must not have one name. Switch {name} off first, \
-         or restore the backup there"
-    ))
-    .with_code(ErrorCode::AlreadyExists))
-}
+use crate::warning::Warning;
 
 /// The operator's choices, which `solder restore --help` describes.
 pub struct RestoreOptions {
@@ -83,8 +66,6 @@ pub struct RestoreAttempt<'a> {
 /// Who can access the restored cluster.
 struct Credentials {
     ca: Option<CaBackup>,
-    /// Clients still trust the board: it keeps the CA, or uses the operator's own certificate.
-    keeps_certificate: bool,
     tokens: ChosenTokens,
     auth: AuthState,
 }
@@ -112,13 +93,16 @@ impl<'a> RestoreAttempt<'a> {
         let client = poll::client(&self.settings)?;
 
         let (current, ca) = self.read_current_data();
-        let survey = Survey::take(&self.settings, self.backup, current.as_ref(), ca.as_ref());
+        let mut survey = Survey::take(&self.settings, self.backup, current.as_ref(), ca.as_ref());
         let newest = survey.newest(current.as_ref());
-        let raised =
-            revision::for_restore(&self.settings, self.backup, &survey, self.options.bump_revision);
-        if raised.is_some() && self.options.keep_history {
-            revision::warn_of_compaction(&self.settings);
-        }
+        let mut warnings = Vec::new();
+        let raised = revision::for_restore(
+            &self.settings,
+            self.backup,
+            &survey,
+            &self.options,
+            &mut warnings,
+        );
         let credentials = self.choose_credentials(newest, ca, choice)?;
         let drains = self.newer_drains(current.as_ref());
         let NewData { board_name, keys, services } =
@@ -132,11 +116,11 @@ impl<'a> RestoreAttempt<'a> {
         let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
         let awaits_quorum = readiness == Readiness::AwaitingQuorum;
 
-        let Credentials { ca, keeps_certificate, tokens, auth } = credentials;
+        let Credentials { ca, tokens, auth } = credentials;
         let backup = self.backup;
         let has_unchosen_tokens = tokens.has_unchosen;
-        let is_date_unconfirmed =
-            raised.is_some() && self.is_alone() && revision::depends_on_unconfirmed_date(&survey);
+        warnings.extend(tokens.warning);
+        survey.report.silent_boards.remove(&board_name);
         let outcome = RestoreOutcome {
             backup,
             settings: self.settings.clone(),
@@ -152,7 +136,7 @@ impl<'a> RestoreAttempt<'a> {
             keys,
             awaits_quorum,
             has_unchosen_tokens,
-            is_date_unconfirmed,
+            warnings,
             survey: survey.report,
         })
     }
@@ -220,7 +204,7 @@ impl<'a> RestoreAttempt<'a> {
         } else {
             choose_auth(saved_auth, current)
         };
-        Ok(Credentials { ca, keeps_certificate, tokens, auth })
+        Ok(Credentials { ca, tokens, auth })
     }
 
     /// Builds the new data directory and swaps it in.
@@ -288,8 +272,7 @@ pub struct RestoredBoard<'a> {
     pub awaits_quorum: bool,
     /// The backup has tokens that were left out only because the operator made no choice.
     pub has_unchosen_tokens: bool,
-    /// The new revision comes from a clock that may be wrong.
-    pub is_date_unconfirmed: bool,
+    pub warnings: Vec<Warning>,
     pub survey: SurveyReport,
 }
 

@@ -5,8 +5,8 @@
 //! reached a quorum of voters. The survey has therefore seen them all if it has read a quorum.
 
 pub mod members;
-pub mod original_board;
 pub mod probe;
+pub mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +38,7 @@ pub struct SurveyReport {
     /// The other boards that have sent their credentials.
     pub responding_boards: BTreeSet<String>,
     /// The remaining boards, each with the reason.
-    silent_boards: BTreeMap<String, String>,
+    pub silent_boards: BTreeMap<String, String>,
 }
 
 impl Survey {
@@ -66,10 +66,17 @@ impl Survey {
             && latest.iter().all(|copy| has_read_quorum(copy, related, incarnation, &responses));
 
         let revisions = remote().chain(own.map(|own| &own.store)).map(|store| store.revision);
+        let mut report = SurveyReport::new(&responses, incarnation, is_complete);
+        // This board takes the place of a sole member, even under another name.
+        if let [sole] = &backup.cluster.boards[..]
+            && related.is_none_or(|own| own.cluster.boards.len() <= 1)
+        {
+            report.silent_boards.remove(&sole.name);
+        }
         Survey {
             newest: merge(&latest, backup, own),
             revision: revisions.fold(backup.contents.head.revision, Ord::max),
-            report: SurveyReport::new(&responses, incarnation, is_complete),
+            report,
         }
     }
 
@@ -204,25 +211,5 @@ impl SurveyReport {
             }
         }
         SurveyReport { revocations_may_be_missing: !is_complete, responding_boards, silent_boards }
-    }
-
-    /// Warns on standard error if revocations may be missing.
-    pub fn print(&self) {
-        if !self.revocations_may_be_missing {
-            return;
-        }
-
-        let reason = if self.responding_boards.is_empty() {
-            "no other board of the cluster responded"
-        } else {
-            "too few voters responded with current data"
-        };
-        errln!(
-            "Warning: {reason}, so revocations may be missing. Check `solder access list`, `solder \
-             invite list` and `solder user list`, and repeat recent password changes"
-        );
-        for (name, error) in &self.silent_boards {
-            errln!("  {name}: {error}");
-        }
     }
 }

@@ -33,6 +33,7 @@ pub struct Prober {
 pub struct ClusterProbe {
     pub own: Greeting,
     pub is_voter: bool,
+    pub has_invitations: bool,
     pub others: Vec<ProbedBoard>,
 }
 
@@ -86,7 +87,8 @@ impl Prober {
 
         let others =
             members.iter().filter(|peer| peer.id != own.from).map(|peer| self.probe_member(peer));
-        Ok(ClusterProbe { own, is_voter, others: join_all(others).await })
+        let has_invitations = self.has_ca_key.is_some();
+        Ok(ClusterProbe { own, is_voter, has_invitations, others: join_all(others).await })
     }
 
     async fn probe_member(&self, member: &ListedMember) -> ProbedBoard {

@@ -18,17 +18,22 @@ pub(crate) const GET_STARTED: &str = "Get started:
 
 ";
 
+/// Leads from a problem to its command, in the help of each command that a user may try first.
+pub(crate) const AFTER_A_LOSS: &str = "If you have lost:
+  a key          sudo solder export KEY --backup FILE | solder import -
+  one SD card    sudo solder join --from-backup FILE   (on the new card)
+  the quorum     sudo solder recover                   (on a surviving board)
+  all SD cards   sudo solder restore FILE              (on one new card; the others then join)";
+
 /// The headings in the help, with their commands. Any other command is listed last, without a
 /// heading.
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     (
         "Run a board",
         &[
             "status",
             "serve",
             "join",
-            "restore",
-            "recover",
             "check-config",
             "check-downgrade",
             "reload",
@@ -41,7 +46,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
     ("Cluster", &["invite", "member", "endpoint", "check", "cluster", "alarm", "move-leader"]),
     ("Access control", &["access", "login", "logout", "auth", "user", "role"]),
-    ("Storage", &["backup", "compaction", "defrag", "snapshot", "wal"]),
+    ("Backup and recovery", &["backup", "recover", "restore"]),
+    ("Storage", &["compaction", "defrag", "snapshot", "wal"]),
     ("Other", &["version", "completion", "man", "help"]),
 ];
 

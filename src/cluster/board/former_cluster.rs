@@ -3,8 +3,12 @@
 //!
 //! The file is `db/former-cluster.json`, so every version removes it together with the store.
 
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 use solder_base::types::{MemberRow, NodeId};
+
+use super::record;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct FormerCluster {
@@ -41,4 +45,10 @@ impl FormerCluster {
     pub(crate) fn has_incarnation(&self, incarnation: u64) -> bool {
         self.members.iter().any(|member| member.incarnation == incarnation)
     }
+}
+
+/// Whether the board has left a cluster in which a member had this incarnation.
+pub fn has_former_peer(data_dir: &Path, incarnation: u64) -> bool {
+    let former = record::FORMER_CLUSTER.file(data_dir).load::<FormerCluster>();
+    matches!(former, Ok(Some(former)) if former.has_incarnation(incarnation))
 }

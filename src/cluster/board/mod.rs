@@ -29,6 +29,7 @@ pub use self::data_dir::{
     member_id, member_name, tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
+pub use self::former_cluster::has_former_peer;
 pub use self::hardware::Hardware;
 pub use self::identity::{DATA_FORMAT, IdentityDamage};
 pub use self::open_error::{OpenError, UnusableStore};

@@ -51,7 +51,12 @@ async fn exchange_greetings(
     };
 
     let anonymous = Greeting::anonymous(Purpose::MemberList, MEMBER_LIST_BYTES_MAX);
-    let ours = Greeting { cluster: shared.local.cluster, from: former_id, ..anonymous };
+    let ours = Greeting {
+        cluster: shared.local.cluster,
+        from: former_id,
+        incarnation: shared.local.incarnation,
+        ..anonymous
+    };
     write_greeting(&mut stream, &ours).await?;
     let greeting = read_greeting(&mut stream).await?;
 
@@ -61,7 +66,7 @@ async fn exchange_greetings(
 
 /// Notifies the engine if a request for the member list comes from a member that has left for a new
 /// cluster. A recovered board still has its key. A restored board has a founder's certificate,
-/// which is valid for every ID.
+/// which is valid for every ID. A static member has no key, so its incarnation identifies it.
 pub(super) fn report_departure(shared: &Shared, stream: &PeerStream, theirs: &Greeting) {
     let Some(member) = shared.peer(theirs.from) else { return };
     // If the member is still connected, its backup was restored on another board.
@@ -69,7 +74,10 @@ pub(super) fn report_departure(shared: &Shared, stream: &PeerStream, theirs: &Gr
         return;
     }
 
-    if shared.member_with_key(stream.peer_keys()) == Some(member.id) {
+    let is_static_member = shared.key_dir().is_none()
+        && theirs.incarnation != 0
+        && theirs.incarnation == member.incarnation.get();
+    if is_static_member || shared.member_with_key(stream.peer_keys()) == Some(member.id) {
         shared.inbox.push(PeerEvent::LeftCluster(member.id));
     } else if stream.has_certificate_for(member.id) {
         shared.inbox.push(PeerEvent::Restored(member.id));

@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime};
 use smol::lock::Semaphore;
 use solder_base::input::Url;
 use solder_base::tls::Clock;
+use solder_base::types::NodeId;
 
 use super::error::{AttemptError, ExchangeError};
 use super::former_peer;
@@ -78,7 +79,16 @@ impl MemberListClient {
 
     /// Reads only the greeting, which a board sends even to a caller without a certificate. Neither
     /// side is authenticated.
-    pub async fn greet_unverified(&self, url: &Url, timeout: Duration) -> Option<Greeting> {
+    ///
+    /// The greeting has the incarnation under which the board knows the member `from`. Its refusal
+    /// is `Restored` if the board was restored from a backup that lists `your_incarnation`.
+    pub async fn greet_unverified(
+        &self,
+        url: &Url,
+        from: NodeId,
+        your_incarnation: u64,
+        timeout: Duration,
+    ) -> Option<Greeting> {
         let exchange = async {
             let addresses = tcp::resolve(&self.lookups, url).await?;
             let socket = tcp::connect_tcp(&addresses, timeout).await?;
@@ -91,7 +101,7 @@ impl MemberListClient {
             };
 
             let ours = Greeting::anonymous(Purpose::MemberList, MEMBER_LIST_BYTES_MAX);
-            write_greeting(&mut stream, &ours).await?;
+            write_greeting(&mut stream, &Greeting { from, your_incarnation, ..ours }).await?;
             read_greeting(&mut stream).await
         };
         with_timeout(timeout, exchange).await?.ok()
@@ -133,7 +143,9 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
     former_peer::report_departure(shared, &stream, theirs);
 
     let mut ours = shared.greeting(theirs.from, Purpose::MemberList, None);
-    ours.refusal = if shared.has_certificate(&stream) {
+    ours.refusal = if shared.local.former_incarnations.contains(&theirs.your_incarnation) {
+        Some(PeerRejection::Restored)
+    } else if shared.has_certificate(&stream) {
         greeting_check::check_anonymous(&ours, theirs)
     } else {
         Some(PeerRejection::NoCertificate)

@@ -104,6 +104,10 @@ impl Shared {
         stream.peer_keys().is_some() || self.key_dir().is_none()
     }
 
+    pub(crate) fn has_removed(&self, id: NodeId) -> bool {
+        self.table.removed.borrow().contains(&id)
+    }
+
     /// Returns the peer with this ID, unless it is a guest.
     fn listed_member(&self, id: NodeId) -> Option<Rc<Peer>> {
         self.peer(id).filter(|peer| !peer.is_guest.get())

@@ -103,10 +103,13 @@ pub(crate) fn is_wrong_incarnation(ours: &Greeting, theirs: &Greeting) -> bool {
 }
 
 /// Whether the two boards were in one cluster until one of them was recovered. Recovery keeps the
-/// member ID and the incarnation.
+/// member ID and the incarnation. A caller that has never stored the callee's incarnation relies on
+/// the callee, which confirms the incarnation of a former member.
 pub(crate) fn is_split_by_recovery(caller: &Greeting, callee: &Greeting) -> bool {
-    let same_incarnation =
-        caller.your_incarnation != 0 && caller.your_incarnation == callee.incarnation;
+    let same_incarnation = match caller.your_incarnation {
+        0 => caller.incarnation != 0 && callee.your_incarnation == caller.incarnation,
+        known => known == callee.incarnation,
+    };
     caller.cluster != callee.cluster && caller.to == callee.from && same_incarnation
 }
 

@@ -7,8 +7,8 @@ use serde::Serialize;
 use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport, Stage};
 use solder_backup::data_dir::{self, Replacement};
 use solder_backup::file::Backup;
-use solder_backup::service::roll_back_board;
-use solder_backup::survey::original_board;
+use solder_backup::service::roll_back;
+use solder_backup::survey::running::RunningCluster;
 use solder_client::rpc::MemberRemoveRequest;
 use solder_cluster::board;
 use solder_cluster::join::JoinUrl;
@@ -65,7 +65,9 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     let plan = PartPlan::new(&part, &backup.contents, &board)?;
 
     let ca = part.record.ca(file)?;
-    let check_offline = || check_offline(&part, &board.settings, &backup, ca.as_ref());
+    // If only the leader can reach the backup's board, `leave` undoes the join.
+    let check_offline =
+        || RunningCluster::find(&board.settings, &backup, ca.as_ref())?.check_name_is_free(&part);
 
     let url_arg = args.url.or(args.discovery);
     if args.dry_run && url_arg.is_none() {
@@ -89,17 +91,19 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     let (joined, settings) = match result {
         Ok(done) => done,
         Err(error) => {
-            return Err(roll_back_board(unit, replacement, Some(installation), error, "restored"));
+            return Err(roll_back(unit, replacement, Some(installation), error, "restored"));
         }
     };
 
-    let board = Some(installation.finish(&settings.data_dir));
+    let board = installation.finish(&settings.data_dir);
+    board_report::warn(&board.warnings);
     let old_data = replacement.and_then(Replacement::commit).map(|old| old.display().to_string());
     if let Some(old) = &old_data {
         errln!("This board's old data is in {old}. Delete it when you no longer need it");
     }
     let join = JoinReport { joined: !joined.is_forming, message: joined.message, old_data };
-    printer.print_change(&BackupJoinReport { join, dry_run: false, action, board }, true)
+    printer
+        .print_change(&BackupJoinReport { join, dry_run: false, action, board: Some(board) }, true)
 }
 
 fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<BoardPart> {
@@ -129,7 +133,8 @@ fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<Board
 fn static_members_error(file: &Path, name: &str) -> CliError {
     CliError::other(format!(
         "{name} uses a static member list, so it cannot join with an invite URL. To replace it:\n  \
-         1. Here, run `sudo solder restore '{}'`, then `sudo systemctl stop solder`\n  \
+         1. Here, run `sudo solder restore --new-cluster '{}'`, then \
+         `sudo systemctl stop solder`\n  \
          2. Delete everything in this board's data directory except services.toml and past/\n  \
          3. On a member, run `solder member remove {name}`, then \
          `solder member add {name} --peer-urls URL --learner`\n  \
@@ -139,26 +144,6 @@ fn static_members_error(file: &Path, name: &str) -> CliError {
         file.display()
     ))
     .with_code(ErrorCode::Unsupported)
-}
-
-/// Fails if the backup's board responds. If only the leader can reach it, `leave` undoes the join.
-fn check_offline(
-    part: &BoardPart,
-    settings: &Settings,
-    backup: &Backup,
-    ca: Option<&CaBackup>,
-) -> CliResult {
-    if !original_board::is_running(part, settings, backup, ca) {
-        return Ok(());
-    }
-
-    let name = &part.record.name;
-    Err(CliError::other(format!(
-        "the backup is from {name}, which is still running. Nothing was changed\n\
-         Use the backup of the board that `solder status` shows as offline, or switch {name} off \
-         to replace it"
-    ))
-    .with_code(ErrorCode::AlreadyExists))
 }
 
 fn choose_action(
@@ -204,6 +189,9 @@ fn print_plan(plan: &PartPlan<'_>, action: Action, dry_run: bool, printer: Print
     let joined = action == Action::Nothing;
     let join = JoinReport { joined, message, old_data: None };
     let board = (!joined).then(|| plan.report());
+    if let Some(board) = &board {
+        board_report::warn(&board.warnings);
+    }
     printer.print_change(&BackupJoinReport { join, dry_run, action, board }, false)
 }
 

@@ -13,10 +13,12 @@ use serde::Serialize;
 use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport};
 use solder_backup::data_dir::Replacement;
 use solder_backup::file::Backup;
-use solder_backup::restore::{RestoreAttempt, RestoreOptions, RestoredBoard, check_name_is_free};
-use solder_backup::service::{require_root, roll_back_board};
+use solder_backup::restore::{RestoreAttempt, RestoreOptions, RestoredBoard};
+use solder_backup::service::{require_root, roll_back};
 use solder_backup::survey::SurveyReport;
+use solder_backup::survey::running::RunningCluster;
 use solder_backup::{ca_copy, revision};
+use solder_cluster::remedy::Remedy;
 
 use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
@@ -30,6 +32,9 @@ pub(crate) struct RestoreArgs {
     /// Verify the file and show what would change. The service keeps running.
     #[arg(long)]
     dry_run: bool,
+    /// Start a second cluster, even if the backup's cluster still has a quorum.
+    #[arg(long)]
+    new_cluster: bool,
     /// Restore only the store, the access tokens and the CA from a full backup. This board keeps
     /// its name, files, services and units.
     #[arg(long)]
@@ -84,24 +89,23 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     let saved_ca = has_ca.then(|| ca_copy::load(file, &backup.cluster)).transpose()?;
 
     let part = part.filter(|part| !args.data_only && takes_part(&board, part));
-    match &part {
-        Some(part) => check_name_is_free(part, settings, &backup, saved_ca.as_ref())?,
-        None => {
-            unit.check_no_unfinished_restore()?;
-            unit.settings()?;
+    if part.is_none() {
+        unit.check_no_unfinished_restore()?;
+        unit.settings()?;
+    }
+
+    if !part.as_ref().is_some_and(|part| part.record.is_from(&settings.data_dir)) {
+        let running = RunningCluster::find(settings, &backup, saved_ca.as_ref())?;
+        if let Some(part) = &part {
+            running.check_name_is_free(part)?;
+        }
+        if !args.new_cluster {
+            check_remedy(running.remedy(file), args)?;
         }
     }
 
     let plan =
         part.as_ref().map(|part| PartPlan::new(part, &backup.contents, &board)).transpose()?;
-    if args.dry_run {
-        return preview::print(args, settings, &backup, saved_ca.as_ref(), plan.as_ref(), printer);
-    }
-
-    if let Some(plan) = plan.as_ref().filter(|plan| !plan.is_empty() && !args.yes) {
-        confirm_installation(plan)?;
-    }
-
     let attempt = RestoreAttempt {
         options: RestoreOptions {
             auth_from_backup: args.auth_from_backup,
@@ -116,7 +120,41 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         installation: plan.map(Installation::new),
         replacement: None,
     };
+    if args.dry_run {
+        return preview::print(args, &attempt, printer);
+    }
+
+    if let Some(Installation { plan, .. }) = &attempt.installation
+        && !plan.is_empty()
+        && !args.yes
+    {
+        confirm_installation(plan)?;
+    }
     run_or_roll_back(attempt, args, printer)
+}
+
+/// Stops a restore that would split a cluster, and warns if a recovery would keep more data.
+fn check_remedy(remedy: Remedy<'_>, args: &RestoreArgs) -> CliResult {
+    match remedy {
+        Remedy::Restore | Remedy::Stay => Ok(()),
+        Remedy::Rejoin { .. } | Remedy::RejoinStatic { .. } => Err(CliError::other(format!(
+            "the backup's cluster is running and has a quorum, so a restore would split it. \
+             Nothing was changed\n\
+             To replace a board's SD card, {remedy} here\n\
+             To start a second cluster with the backup's data anyway, pass --new-cluster"
+        ))
+        .with_code(ErrorCode::Rejected)),
+        Remedy::Recover { on } => {
+            errln!(
+                "Warning: {on} is running without a quorum. To keep its writes since the backup, \
+                 {remedy}, and let this board join it"
+            );
+            if args.yes || args.dry_run || prompt::confirm("Restore anyway?") != Some(false) {
+                return Ok(());
+            }
+            Err(CliError::other("nothing was changed").with_code(ErrorCode::Interrupted))
+        }
+    }
 }
 
 /// A board that is in use under another name must not drive its pins with the backup's devices.
@@ -169,7 +207,7 @@ fn run_or_roll_back(
     let restored = match result {
         Ok(restored) => restored,
         Err(error) => {
-            return Err(roll_back_board(unit, replacement, installation, error, "restored"));
+            return Err(roll_back(unit, replacement, installation, error, "restored"));
         }
     };
 
@@ -228,13 +266,10 @@ fn print_result(
              again"
         );
     }
-    restored.survey.print();
-    if restored.is_date_unconfirmed {
-        errln!(
-            "This board's date is not confirmed. If it is wrong, and the cluster was restored \
-             or recovered since the backup, fencing revisions can go back. In that case, set \
-             the date and restore again"
-        );
+    board_report::warn_of_revocations(&restored.survey);
+    board_report::warn(&restored.warnings);
+    if let Some(board) = &report.board {
+        board_report::warn(&board.warnings);
     }
     next_steps::print(&restored.outcome);
 

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use solder_backup::file::BackupFile;
 use solder_backup::restore::RestoreOutcome;
 use solder_base::types::AuthState;
+use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
 use solder_cluster::startup::ClusterSummary;
 use solder_services::{Instance, InstanceId, parse_instance_key};
 
@@ -164,16 +165,11 @@ impl NextSteps<'_> {
         }
 
         if let Some(names) = self.other_boards(self.old_clusters()) {
-            let how = if self.settings.peers.network.is_some() {
-                "Run `solder invite` here, then `sudo solder join --fresh` with that URL on each \
-                 board. On a new SD card, run `sudo solder join --from-backup FILE` with that \
-                 board's full backup instead"
-            } else {
-                "Add each board with `solder member add`, and start it with an empty data directory"
-            };
+            let how = remedy::choose(Card::Unknown, None, Responders::Successor(THIS_BOARD))
+                .with_invitations(self.settings.peers.network.is_some());
             errln!(
-                "These boards must join again: {names}. {how}. Until then, boards that are still \
-                 running remain a separate cluster, whose writes are lost when they join"
+                "These boards must join again: {names}. For each, {how}. Until then, boards that \
+                 are still running remain a separate cluster, whose writes are lost when they join"
             );
         }
 

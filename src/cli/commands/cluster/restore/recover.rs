@@ -13,8 +13,9 @@ use solder_backup::survey::probe::{ClusterProbe, ProbedBoard, Prober};
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT};
 use solder_cluster::board;
+use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
 
-use super::tokens;
+use super::{board_report, tokens};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
@@ -92,7 +93,7 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
         );
     let Conversion { tokens, outdated_users, survey } = match recovered {
         Ok(conversion) => conversion,
-        Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
+        Err(error) => return Err(roll_back(&unit, backup, None, error, "recovered")),
     };
 
     let old_data = backup.and_then(Replacement::commit).map(|old| old.display().to_string());
@@ -101,7 +102,7 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     if let Some(old) = &report.old_data {
         errln!("A backup of the old data directory is in {old}.");
     }
-    report.survey.print();
+    board_report::warn_of_revocations(&report.survey);
     if !outdated_users.is_empty() {
         errln!(
             "A board with newer data has deleted or changed these users: {}. Repeat those changes.",
@@ -196,9 +197,7 @@ fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<
     }
 
     let names: Vec<&str> = probe.others.iter().map(|board| &*board.name).collect();
-    let how = match has_ca_key {
-        Some(_) => "run `solder invite` here, then `sudo solder join --fresh` on that board",
-        None => "run `solder member add` here, then start that board with an empty data directory",
-    };
+    let how = remedy::choose(Card::Unknown, None, Responders::Successor(THIS_BOARD))
+        .with_invitations(probe.has_invitations);
     errln!("To add a board again ({}), {how}.", names.join(", "));
 }

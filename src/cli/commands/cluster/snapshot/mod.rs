@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_backup::board_part::BoardPart;
 use solder_backup::ca_copy;
-use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
+use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck, has_hash};
 use solder_backup::file::{Backup, reject_directory};
 use solder_backup::restore::{RestoreOutcome, offline};
 use solder_base::system::Owner;
@@ -164,6 +164,12 @@ fn status(file: &Path, session: &Session) -> CliResult {
         }
         Err(SnapshotError::Etcd { .. }) => {
             let summary = EtcdSnapshot::open(file, HashCheck::Optional)?.summary();
+            if !has_hash(file) {
+                errln!(
+                    "Warning: {} has no sha256 checksum, so damaged values cannot be detected",
+                    file.display()
+                );
+            }
             session.print(&Response::Snapshot(&summary))
         }
         Err(error) => Err(error.into()),

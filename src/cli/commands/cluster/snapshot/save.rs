@@ -15,7 +15,9 @@ use solder_base::system::{create_temporary, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_raft_store::snapshot::{self, SnapshotScope};
 
-use crate::{CliError, CliResult, Format, Output, Progress, Report, Session, Status, go};
+use crate::{
+    CliError, CliResult, Format, Output, Progress, Report, Session, Status, error_format, go,
+};
 
 #[derive(Args)]
 pub(crate) struct SnapshotSaveArgs {
@@ -64,10 +66,21 @@ pub(super) async fn run(args: &SnapshotSaveArgs, session: &Session) -> CliResult
     };
 
     if is_stdout(file) {
-        save_to_stdout(args, session).await
+        save_to_stdout(args, session).await?;
     } else {
-        save_to_file(file, args, session).await
+        save_to_file(file, args, session).await?;
     }
+
+    if args.is_backup && !error_format::is_json() {
+        let secrets =
+            if args.with_authority.is_some() { "" } else { "access tokens, the CA key, " };
+        errln!(
+            "This backup has only the store. It leaves out {secrets}config files, and the \
+             definitions of devices and services\n\
+             To save everything, run `sudo solder backup --full FILE` on each board"
+        );
+    }
+    Ok(())
 }
 
 pub(super) fn is_stdout(file: &Path) -> bool {
@@ -100,13 +113,6 @@ async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -
         authority_file: authority_file.map(|path| path.display().to_string()),
     })?;
 
-    // A cron job would mail this note after every backup.
-    if args.is_backup && io::stderr().is_terminal() {
-        errln!(
-            "A snapshot has no definitions of devices or services. To save everything, run \
-             `sudo solder backup --full FILE` on each board"
-        );
-    }
     ca_path.map(drop)
 }
 

@@ -1,0 +1,137 @@
+//! Finds out what still runs of a backup's cluster, before a command changes anything.
+//!
+//! A new SD card has no keys unless the backup has the CA key. So this module also uses greetings,
+//! which need none. They are not authenticated, so they decide only whether a command stops.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use solder_base::signal::join_all;
+use solder_base::types::NodeId;
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
+use solder_cluster::remedy::{self, Card, GivenBackup, Remedy, Responders};
+use solder_command::{CliError, CliResult, ErrorCode, Progress};
+use solder_config::Settings;
+use solder_peer::{Greeting, MemberListClient, PeerRejection, Tls};
+
+use super::ask_related_members;
+use super::probe::parse_urls;
+use crate::board_part::BoardPart;
+use crate::data_dir;
+use crate::file::Backup;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub struct RunningCluster<'a> {
+    backup: &'a Backup,
+    card: Card,
+    /// The other boards that respond, by incarnation.
+    boards: BTreeMap<u64, RunningBoard>,
+}
+
+struct RunningBoard {
+    /// The board's address if its name is unknown.
+    name: String,
+    greeting: Greeting,
+}
+
+impl<'a> RunningCluster<'a> {
+    pub fn find(settings: &Settings, backup: &'a Backup, ca: Option<&CaBackup>) -> CliResult<Self> {
+        let _progress = Progress::start("looking for the backup's cluster");
+        let dir = &settings.data_dir;
+        let own_id = data_dir::inspect(dir, |dir| board::member_id(dir).ok()).unwrap_or_default();
+        let own = data_dir::inspect(dir, board::incarnation);
+
+        // This board may have joined after the backup.
+        let mut found = greet_members(backup, own_id)?;
+        let mut is_listed = found.iter().any(|board| Some(board.greeting.your_incarnation) == own);
+        for data in ask_related_members(settings, backup, None, ca).received {
+            is_listed |= data.store.cluster.boards.iter().any(|row| Some(row.incarnation) == own);
+            found.push(RunningBoard { name: data.name(), greeting: data.response.greeting });
+        }
+        let is_member = is_listed || backup.lists_board(dir) || is_successor(dir, backup);
+
+        found.retain(|board| Some(board.greeting.incarnation) != own);
+        Ok(RunningCluster {
+            backup,
+            card: if is_member { Card::Member } else { Card::New },
+            boards: found.into_iter().map(|board| (board.greeting.incarnation, board)).collect(),
+        })
+    }
+
+    /// Fails if the backup's board responds from another SD card.
+    pub fn check_name_is_free(&self, part: &BoardPart) -> CliResult {
+        let name = &part.record.name;
+        if self.boards.values().all(|board| board.name != *name) {
+            return Ok(());
+        }
+
+        Err(CliError::other(format!(
+            "the backup is from {name}, which is still running. Nothing was changed\n\
+             Use the backup of the board that `solder status` shows as offline, or switch {name} \
+             off to replace it"
+        ))
+        .with_code(ErrorCode::AlreadyExists))
+    }
+
+    /// What an operator who has asked to restore `file` should do.
+    pub fn remedy<'b>(&'b self, file: &'b Path) -> Remedy<'b> {
+        let backup = self.backup;
+        let given = if backup.is_full() { GivenBackup::Full(file) } else { GivenBackup::Snapshot };
+        let has_invitations = backup.cluster.has_ca() || backup.cluster.boards.len() <= 1;
+        remedy::choose(self.card, Some(given), self.responders()).with_invitations(has_invitations)
+    }
+
+    fn responders(&self) -> Responders<'_> {
+        let rank = |board: &&RunningBoard| (board.greeting.has_leader, board.greeting.memory.last);
+        let Some(best) = self.boards.values().max_by_key(rank) else { return Responders::None };
+
+        // A quorum has no leader during an election.
+        let voters = &self.backup.contents.head.membership.voters;
+        let online = self.boards.values().filter(|board| voters.contains(&board.greeting.from));
+        if best.greeting.has_leader || online.count() > voters.len() / 2 {
+            Responders::Quorum(&best.name)
+        } else {
+            Responders::Survivor(&best.name)
+        }
+    }
+}
+
+/// Whether the data in `dir` comes from a restore or a recovery of the backup's cluster.
+fn is_successor(dir: &Path, backup: &Backup) -> bool {
+    let has_former_peer = |id| data_dir::inspect(dir, |dir| Some(board::has_former_peer(dir, id)));
+    backup.cluster.identity().into_iter().filter_map(has_former_peer).any(|found| found)
+}
+
+/// Tries each member's URLs and its name, because DHCP may have changed its address.
+fn greet_members(backup: &Backup, own_id: NodeId) -> CliResult<Vec<RunningBoard>> {
+    let client = &MemberListClient::new(Some(Tls::SelfSigned), SystemTime::now)?;
+    let mut requests = Vec::new();
+    for row in &backup.cluster.boards {
+        let mut urls = parse_urls(&row.peer_urls);
+        if let Some(port) = urls.iter().find(|url| !url.is_loopback()).map(|url| url.port) {
+            urls.extend(board::urls_for_name(&row.name, port));
+        }
+        for url in urls {
+            requests.push(async move {
+                let greeting =
+                    client.greet_unverified(&url, own_id, row.incarnation, TIMEOUT).await?;
+                identify(backup, greeting, url.host)
+            });
+        }
+    }
+    Ok(async_io::block_on(join_all(requests)).into_iter().flatten().collect())
+}
+
+/// An unrelated board may have a member's address by now, but not its incarnation.
+fn identify(backup: &Backup, greeting: Greeting, host: String) -> Option<RunningBoard> {
+    let row = backup.cluster.boards.iter().find(|row| row.incarnation == greeting.incarnation);
+    let name = match row {
+        Some(row) => row.name.clone(),
+        None if greeting.refusal == Some(PeerRejection::Restored) => host,
+        None => return None,
+    };
+    Some(RunningBoard { name, greeting })
+}
