@@ -21,7 +21,7 @@ pub enum Warning {
          history within minutes. To keep the history, set auto-compaction-retention to 0 and \
          restart Solder"
     )]
-    ShortHistory(u64),
+    ShortHistory(i64),
     #[display(
         "Warning: the cluster had already reached revision {highest}, so fencing revisions will \
          repeat. To prevent that, restore every board with `--bump-revision {needed}`"
