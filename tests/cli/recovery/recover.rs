@@ -86,6 +86,7 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
 
     assert_contains(&notes, hall.data_backups()[0].to_str().unwrap());
     assert_contains(&notes, "solder invite");
+    assert_contains(&notes, "join --from-backup");
     // Hall has the only copy of the data, so the status must not suggest discarding it.
     assert!(!wait_for_healthy_status(&hall).contains("--fresh"));
 

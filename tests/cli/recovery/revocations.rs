@@ -38,7 +38,7 @@ fn revoke_credentials(board: &Service) {
 
 #[track_caller]
 fn restore_all_tokens(board: &Service, backup: &str) -> Value {
-    board.cli().json(["restore", backup, "--accesses=all"])
+    board.cli().json(["restore", backup, "--accesses=all", "--new-cluster"])
 }
 
 #[track_caller]
