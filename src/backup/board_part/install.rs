@@ -22,7 +22,7 @@ use solder_services::UNITS_DIR;
 
 use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;
-use super::units::BACKUP_TIMER;
+use super::units::{BACKUP_TIMER, missing_backup_dir};
 use super::{PartPlan, PartReport, Stage};
 use crate::warning::Warning;
 

@@ -82,3 +82,25 @@ fn restores_three_members_from_one_snapshot() {
     assert_eq!(cluster.value("b", "new").as_deref(), Some("1"));
     wait_for_members(&cluster, &ALL, Via("c"));
 }
+
+/// `c` has never been in contact with `b`, so it does not know the incarnation of `b`.
+#[test]
+#[ignore = "slow"]
+fn a_member_without_the_latest_data_learns_of_the_recovery() {
+    let mut cluster = Cluster::named(&ALL);
+    cluster.spawn_with_members("c", &ALL, &[]);
+    cluster.call("c", "/v3/cluster/member/list", &json!({}));
+    cluster.stop("c");
+    for name in ["a", "b"] {
+        cluster.spawn_with_members(name, &ALL, &[]);
+    }
+    cluster.put("b", "key", "value");
+    cluster.kill("a");
+    cluster.stop("b");
+
+    cluster.spawn_with_members("b", &ALL, &[FORCE]);
+    cluster.spawn("c");
+
+    cluster.server("c").wait_for_condition("cluster-replaced");
+    cluster.server("b").wait_for_condition("old-board-online");
+}
