@@ -198,7 +198,8 @@ fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
     dir.canonicalize()
 }
 
-/// Installs `source`, and returns where the previous data is. After an error, that data still applies.
+/// Installs `source`, and returns where the previous data is. After an error, that data still
+/// applies.
 fn install(swap: &ContentSwap, source: &Path) -> io::Result<PathBuf> {
     // `commit` decides which data applies. If `settle` fails, the server repeats it when it starts.
     let planned_backup = swap.commit(source);

@@ -19,7 +19,7 @@ const CONFIG: &str = "
     devices.heater = { command = '$DIR/relay heater' }
     devices.pump = { command = '$DIR/relay pump' }
     devices.lamp = { command = '$DIR/relay lamp' }
-    devices.target = { virtual = 'number', min = 0, max = 30, initial = 20 }
+    devices.target = { virtual = true, min = 0, max = 30 }
 ";
 
 /// A rule wants the heater and the pump on, but a limit and an override keep them off.
