@@ -286,7 +286,7 @@ fn carry_record(dir: &Path, new: &Path) -> CliResult {
 }
 
 /// Copies the data in `dir` to `new`. The copy shares no file with the original.
-pub fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
+pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
     let copier = Copier::new(dir)?;
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();

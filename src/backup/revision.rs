@@ -92,7 +92,7 @@ fn for_static_member(
 }
 
 /// The revision of a recovered cluster. `highest` is the highest revision on any reachable board.
-pub fn for_recovery(highest: Revision) -> Revision {
+pub(crate) fn for_recovery(highest: Revision) -> Revision {
     raise(highest, unix_time_us())
 }
 

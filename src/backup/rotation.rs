@@ -164,7 +164,7 @@ impl Series<'_> {
 }
 
 /// The newest backup of each board and cluster in `dir`. Empty if the directory is unreadable.
-pub fn newest_backups(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn newest_backups(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut prefixes = BTreeSet::new();
     for entry in entries.flatten() {

@@ -8,7 +8,7 @@ pub type TokenPrompt = fn(&[String]) -> Option<String>;
 
 /// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Without
 /// a terminal, all tokens stay valid.
-pub fn select(
+pub(crate) fn select(
     choice: Option<String>,
     tokens: &[String],
     prompt: TokenPrompt,

@@ -95,7 +95,7 @@ impl<'a> Installation<'a> {
     }
 
     /// Keeps the service from starting, unless only the data changes.
-    pub fn hold(&self) -> CliResult {
+    pub(crate) fn hold(&self) -> CliResult {
         if self.plan.is_empty() {
             return Ok(());
         }

@@ -76,7 +76,7 @@ impl EtcdSnapshot {
     }
 
     /// Everything except the keys.
-    pub fn extract(&self) -> SnapshotExtract {
+    pub(crate) fn extract(&self) -> SnapshotExtract {
         let Contents { auth, leases, .. } = &self.contents;
 
         let mut members = Vec::new();

@@ -45,13 +45,13 @@ impl CurrentData {
     }
 
     /// Whether the data has every revocation that has reached its board since the backup.
-    pub fn knows_all_revocations(&self) -> bool {
+    pub(crate) fn knows_all_revocations(&self) -> bool {
         self.is_newer() && !self.store.is_damaged
     }
 }
 
 /// Returns the users and roles of the restored cluster, and whether authentication is on.
-pub fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> AuthState {
+pub(crate) fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> AuthState {
     let Some(current) = current else { return saved.clone() };
     let mut auth = current.store.cluster.auth.clone();
 
@@ -89,7 +89,7 @@ pub struct ChosenTokens {
 /// Chooses the tokens and invitations. `choice` is the operator's selection of tokens (`all`,
 /// `none` or names), and this prompts if there is none yet. `keeps_certificate` means that clients
 /// will still trust the board's certificate, without which no token is of any use.
-pub fn choose_tokens(
+pub(crate) fn choose_tokens(
     backup: &Backup,
     current: Option<&CurrentData>,
     choice: Option<String>,

@@ -141,7 +141,7 @@ impl MemberData {
     }
 }
 
-pub fn display_name(id: NodeId, row: &MemberRow) -> String {
+pub(crate) fn display_name(id: NodeId, row: &MemberRow) -> String {
     if row.name.is_empty() { format!("member {id}") } else { row.name.clone() }
 }
 

@@ -104,6 +104,6 @@ impl Prober {
     }
 }
 
-pub fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
+pub(crate) fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect()
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use solder_base::types::{Bytes, KeyRange, is_private};
 use solder_client::client::{Client, ClientError};
 use solder_raft_store::snapshot::{Block, BlockReader, BlockSource, SnapshotError};
 
 use super::kinds::KeyKind;
 use crate::store::{self, RangeCursor};
-use crate::{CliResult, EtcdSnapshot, HashCheck, Progress, Session};
+use crate::{CliResult, Progress, Session};
 
 /// A read starts again if its revision is compacted between two pages. That rarely happens twice.
 const READ_ATTEMPTS_MAX: usize = 3;
