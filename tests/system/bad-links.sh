@@ -22,7 +22,7 @@ fi
 
 mount -t tmpfs none /run
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'kill_namespace_processes; rm -rf "$work"' EXIT
 export HOME=$work
 boards=(shed tank house)
 

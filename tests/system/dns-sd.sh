@@ -21,7 +21,7 @@ fi
 
 mount -t tmpfs none /run
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'kill_namespace_processes; rm -rf "$work"' EXIT
 export HOME=$work
 
 # on MACHINE COMMAND...: runs a command with a machine's network and D-Bus.

@@ -27,7 +27,7 @@ passed=0
 export SOLDER_ENDPOINTS=127.0.0.1:2379
 # `etc` is a small file system for the rendered files. `card` is where the power cuts mount a disk image, so it is
 # normally unmounted by now. `|| true` keeps that error of umount from becoming the script's exit status.
-trap 'umount -l "$work/etc" "$work/card" 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'kill_namespace_processes; umount -l "$work/etc" "$work/card" 2>/dev/null || true; rm -rf "$work"' EXIT
 ip link set lo up
 cd "$work"
 mkdir etc card

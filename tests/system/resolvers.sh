@@ -49,7 +49,7 @@ if [ -z "${IN_NAMESPACES:-}" ]; then
 fi
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'kill_namespace_processes; rm -rf "$work"' EXIT
 python=$(find_python)
 failed=0
 export HOME=$work SOLDER_ENDPOINTS=http://127.0.0.1:2379

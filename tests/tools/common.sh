@@ -138,3 +138,10 @@ python_venv() {
         echo "$*" >"$venv/.ready"
     fi
 }
+
+# For the first process of a PID namespace: kills all others, so that none creates a file while the script deletes their files.
+kill_namespace_processes() {
+    [ $$ = 1 ] || return 0
+    kill -KILL -1 2>/dev/null || true
+    wait 2>/dev/null
+}
