@@ -2,7 +2,7 @@
 
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, NodeId, Term};
 use solder_raft_store::raft::{
-    Envelope, InitialState, Message, Node, Options, PeerMemory, WalLoss,
+    Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, WalLoss,
 };
 
 const OWN_ID: NodeId = NodeId(1);
@@ -50,6 +50,49 @@ fn grants_vote(node: &mut Node, candidate: u64, term: u64) -> bool {
     let request = Message::VoteRequest { pre: false, last: LAST, transfer: true };
     deliver(node, candidate, term, request)
         .contains(&Message::VoteResponse { pre: false, granted: true })
+}
+
+/// Version 0.4 does not report its history.
+#[test]
+fn stops_if_an_append_contradicts_a_committed_entry() {
+    for prev in [EntryId::new(6, 10), EntryId::new(4, 11)] {
+        let mut node = start(voters(3), None, true);
+
+        let append = Message::Append { prev, entries: Vec::new(), commit: prev.index };
+        assert_eq!(deliver(&mut node, 2, 6, append), []);
+
+        assert!(node.has_history_conflict());
+        assert_eq!(deliver(&mut node, 2, 6, HEARTBEAT), []);
+        assert_eq!(node.leader(), None);
+    }
+}
+
+#[test]
+fn elects_no_log_that_lacks_what_another_voter_has_committed() {
+    let mut node = start(voters(3), None, true);
+    let last = EntryId::new(5, 12);
+    let report =
+        HistoryReport { last, commit: last.index, committed: last, ..node.history_report() };
+
+    node.on_history_report(NodeId(3), report);
+
+    assert!(!grants_vote(&mut node, 2, 6));
+    assert!(!node.has_history_conflict());
+}
+
+#[test]
+fn stops_while_a_peer_reports_a_conflict() {
+    let mut node = start(voters(3), None, true);
+    let agreeing = node.history_report();
+
+    node.on_history_report(
+        NodeId(2),
+        HistoryReport { conflicts: [OWN_ID].into(), ..agreeing.clone() },
+    );
+    assert!(!grants_vote(&mut node, 3, 6));
+
+    node.on_history_report(NodeId(2), agreeing);
+    assert!(grants_vote(&mut node, 3, 6));
 }
 
 #[test]

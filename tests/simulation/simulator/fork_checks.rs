@@ -27,7 +27,7 @@ use super::workload::readable_store;
 /// Identifies an entry together with all entries before it.
 type HistoryHash = u64;
 
-/// A node's log from index 1 on.
+/// A node's log from index 1 on. After a restart, the real log may end earlier.
 #[derive(Clone, Default)]
 pub struct LogModel(Vec<HistoryHash>);
 
@@ -36,16 +36,8 @@ impl LogModel {
         if index == Index(0) { 0 } else { self.0[index.0 as usize - 1] }
     }
 
-    /// Keeps what a node has found on its disk: a store at `applied`, and the entries after it.
-    pub fn restart(&mut self, applied: Index, entries: &[Entry]) {
-        self.0.truncate(applied.0 as usize);
-        for entry in entries {
-            self.write(entry);
-        }
-    }
-
     /// Returns the entry that this entry replaces, if any.
-    fn write(&mut self, entry: &Entry) -> Option<HistoryHash> {
+    pub fn write(&mut self, entry: &Entry) -> Option<HistoryHash> {
         let before = entry.index().prev();
         let mut hasher = DefaultHasher::new();
         (self.at(before), entry.id, proposal_of(entry)).hash(&mut hasher);
@@ -170,7 +162,7 @@ impl Simulation {
 
     fn check_removed(&mut self, before: &RaftState, index: Index, entry: HistoryHash) -> SimResult {
         let id = before.node;
-        if !self.checkers.forks.committed.contains(&entry) {
+        if index > before.last.index || !self.checkers.forks.committed.contains(&entry) {
             return Ok(());
         }
 

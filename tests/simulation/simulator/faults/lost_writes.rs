@@ -55,6 +55,7 @@ impl Simulation {
             && plan.execute(&mut disk, &mut self.rng).is_ok()
         {
             trace::log(self.now, || format!("{id} is salvaged"));
+            self.node_mut(id).storage.damage.was_wal_damaged = true;
             self.stats.wals_salvaged += 1;
             self.schedule_restart(id, 50 * MILLI);
         }

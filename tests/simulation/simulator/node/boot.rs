@@ -50,10 +50,9 @@ impl Simulation {
         let durability = DurabilityChecker::new(store.applied().index, durable_entries, hard_state);
 
         if self.config.may_fork() {
-            self.node_mut(id)
-                .storage
-                .log_model
-                .restart(store.applied().index, &recovered.restored.entries);
+            for entry in &recovered.restored.entries {
+                self.node_mut(id).storage.log_model.write(entry);
+            }
         }
 
         Ok(NodeProcess {

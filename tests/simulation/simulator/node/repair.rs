@@ -89,7 +89,7 @@ impl Simulation {
         }
     }
 
-    /// Excludes a known limit (see `damage_checks`).
+    /// Excludes a known limit (see `docs/internals/testing.md`).
     pub(super) fn stop_sender_if_diverged(&mut self, id: NodeId) {
         let store = &self.process(id).store;
         if self.nodes[&id].storage.damage.is_store_suspect
