@@ -195,7 +195,9 @@ fn apply_sample_and_dump(backend: Arc<dyn Backend>) -> String {
     for TableRow { table, key, value } in fixture.rows() {
         // This row holds the machine's word size and page size.
         let is_layout = table == Table::Meta && key == b"layout";
-        if !is_layout {
+        // Released versions lack this optional row.
+        let is_lineage = table == Table::Meta && key == b"lineage";
+        if !is_layout && !is_lineage {
             writeln!(dump, "{} {} {}", table.name(), to_hex(&key), to_hex(&value)).unwrap();
         }
     }
