@@ -40,7 +40,6 @@ impl ServiceStatus {
     /// Waits until the storage fails, and then shows that. The member reports and logs it itself.
     pub(super) async fn show_storage_failure(self: Rc<Self>) {
         self.member.health().wait_for_storage_failure().await;
-        self.conditions.borrow_mut().extend(self.member.health().damage_condition());
         self.publish();
     }
 
@@ -58,7 +57,12 @@ impl ServiceStatus {
     }
 
     fn line(&self, serving: &str) -> String {
-        let mut line = serving.to_owned();
+        // The prefix stops a rolling upgrade, and makes `solder join` and `solder restore` fail.
+        let health = self.member.health();
+        let mut line = match health.damage_condition().filter(|_| health.has_storage_failed()) {
+            Some(failure) => format!("{}{failure}", notify::NOT_SERVING_PREFIX),
+            None => serving.to_owned(),
+        };
         for condition in self.conditions.borrow().iter() {
             line.push_str("; ");
             line.push_str(&condition.details);

@@ -117,9 +117,15 @@ fn a_board_runs_its_devices_on_a_read_only_card_and_restarts_once_it_is_writable
     disk.make_read_only();
 
     let socket_path = server.path("notify");
-    let _systemd = UnixDatagram::bind(&socket_path).unwrap();
+    let systemd = UnixDatagram::bind(&socket_path).unwrap();
+    systemd.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
     server.set_env("NOTIFY_SOCKET", socket_path.to_str().unwrap());
     server.spawn();
+    wait::until("the boot continues, but a rolling upgrade would stop", || {
+        let mut message = [0; 1024];
+        systemd.recv(&mut message).unwrap();
+        message.starts_with(b"READY=1\nSTATUS=does not serve: ")
+    });
     assert_only_devices_work(&server, "Read-only file system");
 
     // Nothing would end this timer after a power cut.
