@@ -205,7 +205,12 @@ async fn take_snapshot(api: &Api) -> Result<BoardsSnapshot, Error> {
     let mut boards = Vec::with_capacity(members.len());
     for info in members {
         let role = if has_autopilot { roles.iter().find(|role| role.id == info.id) } else { None };
-        let contact = contact_of(info.id, &unreachable, &undecided);
+        // A board with failed storage has closed its connections, so it cannot judge the others.
+        let contact = if api.member.health().has_storage_failed() && info.id != api.member.id() {
+            Contact::Pending
+        } else {
+            contact_of(info.id, &unreachable, &undecided)
+        };
         let polled = if info.id == api.member.id() {
             Ok(local_report.clone())
         } else {

@@ -112,6 +112,15 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         return Tolerance::Blocked(format!("{total} boards: writes are blocked"));
     }
 
+    let is_stale_here = boards.iter().any(|board| board.is_here && board.is_stale);
+    let knows_others =
+        boards.iter().any(|board| !board.is_here && board.state != BoardState::Unknown);
+    if is_stale_here && !knows_others {
+        return Tolerance::Blocked(format!(
+            "{total} boards: this board cannot store changes, and the state of the others is unknown"
+        ));
+    }
+
     // After "Needs attention", "may fail" would read like a prediction.
     let is_healthy = verdict == Verdict::Healthy;
     Tolerance::Writable(match current.len() - quorum {

@@ -49,7 +49,7 @@ pub(super) fn switches(server: &Server, output: &str) -> Vec<String> {
 #[track_caller]
 pub(super) fn wait_for_heater(server: &Server, expected: &str) {
     wait::until(&format!("the heater is {expected}"), || {
-        switches(server, "heater").pop().as_deref() == Some(expected)
+        recorded_levels(server, "heater").pop().as_deref() == Some(expected)
     });
 }
 

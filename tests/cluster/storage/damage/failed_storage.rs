@@ -220,6 +220,9 @@ fn a_leader_whose_wal_fails_runs_its_devices_but_does_not_count_for_a_quorum() {
     break_running_wal(cluster.server(0));
     cluster.put(1, "alarm", "armed");
     assert_only_devices_work(cluster.server(0), "wal");
+    let status = cluster.cli(0).run("status").stdout;
+    assert_contains(&status, "the state of the others is unknown");
+    assert!(!status.contains("offline"), "{status}");
 
     cluster.kill(2);
     cluster.cli(1).fails("put key value --command-timeout=1s");

@@ -101,15 +101,16 @@ fn a_board_without_its_wal_recovers_and_votes_again() {
 
 #[test]
 #[ignore = "slow"]
-fn without_auto_repair_a_board_that_lost_a_write_does_not_start() {
+fn without_auto_repair_a_board_that_lost_a_write_does_not_serve() {
     let mut cluster = start_cluster();
     lose_an_acknowledged_write(&mut cluster);
     let damaged = card_of(&cluster, VICTIM).image();
 
     cluster.set_env(VICTIM, "SOLDER_AUTO_REPAIR", "false");
     cluster.spawn_or_resume_all();
-    assert!(!cluster.server_mut(VICTIM).wait_for_exit().success());
-    assert_contains(&cluster.log_tail(VICTIM), "auto-repair");
+    let condition = cluster.server(VICTIM).wait_for_condition(DAMAGED);
+    assert_contains(condition["fix"].as_str().unwrap(), "auto-repair");
+    cluster.stop_and_assert_success(VICTIM);
     assert!(card_of(&cluster, VICTIM).image() == damaged, "the files have changed");
 
     cluster.set_env(VICTIM, "SOLDER_AUTO_REPAIR", "true");
