@@ -136,7 +136,7 @@ fn the_only_voter_is_recovered_if_it_has_the_most_writes_in_a_conflict() {
     for board in [&kitchen, &hall] {
         wait_for_condition(board, "data-conflict");
         assert_contains(
-            &board.cli().fails("put k v --command-timeout=1s"),
+            &board.cli().run("status -w json").stdout,
             "`sudo solder recover` on kitchen",
         );
     }

@@ -1,5 +1,5 @@
-//! Members compare the results of their entries. That finds a member whose store is wrong but passes
-//! its own check, as after a bit flip in RAM.
+//! Members compare the results of their entries. That finds a member whose store is wrong but
+//! passes its own check, as after a bit flip in RAM.
 //!
 //! `storage/damage` tests the damage that a member finds by itself.
 
@@ -7,8 +7,9 @@ use std::fs;
 use std::sync::Arc;
 
 use serde_json::json;
-use solder_base::types::{Command, Entry, EntryId, Index, NodeId, Payload, ProposalId, PutRequest};
+use solder_base::types::{Command, Index, Payload};
 use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
+use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 use test_support::client::b64;
 use test_support::{Cluster, require, wait};
 
@@ -41,7 +42,7 @@ fn diverged_cluster(voters: usize, learners: usize) -> Cluster {
 
     let last = Store::open(open_database(&cluster), Options::default()).unwrap().applied();
     fs::write(&database, before_put).unwrap();
-    apply_wrong_put(open_database(&cluster), last);
+    replay_with_wrong_put(&cluster, last.index);
     cluster
 }
 
@@ -51,19 +52,26 @@ fn open_database(cluster: &Cluster) -> Arc<Lmdb> {
     Arc::new(wait::until_ok(wait::TIMEOUT, || Lmdb::open(&dir, &LmdbOptions::default())))
 }
 
-/// Brings the store to the entry `last`, with empty entries and the wrong put.
-fn apply_wrong_put(database: Arc<Lmdb>, last: EntryId) {
+/// Applies the entries in the WAL up to `last`, but stores a wrong value.
+fn replay_with_wrong_put(cluster: &Cluster, last: Index) {
+    let database = open_database(cluster);
     let mut store = Store::open(database.clone(), Options::default()).unwrap();
-    for index in store.applied().index.0 + 1..last.index.0 {
-        let id = EntryId { index: Index(index), ..last };
-        store.apply_fully(&Entry { id, payload: Payload::Empty }).unwrap();
-    }
 
-    let put = PutRequest { key: "key".into(), value: "wrong".into(), ..PutRequest::default() };
-    let id = ProposalId { origin: NodeId(1), number: 1 };
-    let payload = Payload::Command { id, data: Command::Put(put).encode() };
-    store.apply_fully(&Entry { id: last, payload }).unwrap();
-    store.start_flush(last.index).unwrap().run(&*database).unwrap();
+    let mut disk = WalDirectory::open_read_only(cluster.data_dir(DIVERGED).join("wal")).unwrap();
+    let applied = store.applied().index;
+    let checkpoint = StoreCheckpoint { applied, catching_up: false, members: store.membership() };
+    let (_, log) = wal::peek(&mut disk, checkpoint).unwrap().unwrap();
+
+    for mut entry in log.entries.into_iter().filter(|entry| entry.index() <= last) {
+        if let Payload::Command { data, .. } = &mut entry.payload
+            && let Ok((Command::Put(mut put), _)) = Command::decode_authorized(data)
+        {
+            put.value = "wrong".into();
+            *data = Command::Put(put).encode();
+        }
+        store.apply_fully(&entry).unwrap();
+    }
+    store.start_flush(last).unwrap().run(&*database).unwrap();
 }
 
 fn compact(cluster: &Cluster, member: usize, revision: i64) {
