@@ -13,7 +13,7 @@ use super::page_file::PageFile;
 use super::page_usage::PageUsage;
 use super::replace::set_aside_path;
 use super::{Lmdb, VALUE_BYTES_MAX};
-use crate::store::{FileLock, StoreError, Table};
+use crate::store::{FileLock, Row, StoreError, Table};
 
 pub(in crate::store) struct DamagedFile {
     path: PathBuf,
@@ -134,6 +134,26 @@ impl DamagedFile {
             }
         }
         rows == tree.rows
+    }
+
+    /// Flips each bit of a table that has one page, until `accept` returns a result for its rows.
+    pub(in crate::store) fn try_bit_flips<T>(
+        &self,
+        root: &RootPage,
+        table: Table,
+        accept: impl Fn(&[Row<'_>]) -> Option<T>,
+    ) -> Option<T> {
+        let number = root.trees.get(&table)?.root?;
+        let damaged = self.page(number)?;
+
+        (0..damaged.len() * 8).find_map(|bit| {
+            let mut bytes = damaged.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+
+            let nodes = page::nodes(&bytes, number, LEAF)?;
+            let rows = nodes.iter().filter_map(|node| Some((node.key, node.inline()?)));
+            accept(&Vec::from_iter(rows))
+        })
     }
 
     /// Visits everything that looks like a row, also in damaged and free pages. The caller must

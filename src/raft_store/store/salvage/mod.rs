@@ -177,7 +177,22 @@ impl Remains {
 
         let (rows, seems_whole) = read_rows(&self.file, &self.root, table);
         let condition = self.condition(table, digest_of(&rows), seems_whole);
+        if table == Table::Leases
+            && condition == Condition::Damaged
+            && let Some(corrected) = self.correct_leases()
+        {
+            return (corrected, Condition::Verified);
+        }
         (rows, condition)
+    }
+
+    /// The leases have no second copy, but their digest can confirm the correction of one bit.
+    fn correct_leases(&self) -> Option<SmallTable> {
+        let expected = self.seal.digests[Table::Leases as usize]?;
+        self.file.try_bit_flips(&self.root, Table::Leases, |rows| {
+            let to_table = || rows.iter().map(|(key, row)| (key.to_vec(), row.to_vec())).collect();
+            (digest_of(rows.iter().copied()) == expected).then(to_table)
+        })
     }
 
     fn condition(&self, table: Table, found: Digest, seems_whole: bool) -> Condition {
@@ -189,10 +204,10 @@ impl Remains {
     }
 }
 
-fn digest_of(rows: &SmallTable) -> Digest {
+fn digest_of<B: AsRef<[u8]>>(rows: impl IntoIterator<Item = (B, B)>) -> Digest {
     let mut digest = Digest::default();
     for (key, value) in rows {
-        digest += Digest::of_row(key, value);
+        digest += Digest::of_row(key.as_ref(), value.as_ref());
     }
     digest
 }

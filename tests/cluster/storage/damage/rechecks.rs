@@ -21,6 +21,9 @@ pub(super) const RECHECK_FAILED: &str = "the database is still unusable";
 
 const OUTDATED: &str = "an-outdated-value";
 
+/// An ID that a test can find in the database.
+const LEASE: i64 = i64::from_be_bytes(*b"\0leasing");
+
 /// Starts a board with the settings, history, a lease and a user in its database.
 fn start(server: Server) -> (Server, Card) {
     require::solder();
@@ -29,8 +32,11 @@ fn start(server: Server) -> (Server, Card) {
     let cli = server.cli();
     cli.ok(["put", NOTE_KEY, OUTDATED]);
     cli.ok("user add gardener:secret");
-    server.client().call("/v3/lease/grant", &json!({"ID": "7", "TTL": "600"})).unwrap();
-    cli.ok("put guest in --lease=7");
+    server
+        .client()
+        .call("/v3/lease/grant", &json!({"ID": LEASE.to_string(), "TTL": "600"}))
+        .unwrap();
+    cli.ok(format!("put guest in --lease={LEASE:x}"));
 
     put_settings(server.address());
     flush_settings(server.address(), &card);
@@ -46,7 +52,7 @@ fn wait_until_complete(server: &Server) {
 
     let cli = server.cli();
     assert_eq!(cli.ok("get alarm --print-value-only"), "only-in-the-wal\n");
-    assert_contains(&cli.ok("lease timetolive 7 --keys"), "guest");
+    assert_contains(&cli.ok(format!("lease timetolive {LEASE:x} --keys")), "guest");
     assert_contains(&cli.ok("user list"), "gardener");
     cli.ok("put tick 1");
 }
@@ -156,12 +162,13 @@ fn a_compaction_finds_a_hidden_key_and_the_salvage_keeps_the_history() {
 }
 
 #[test]
-fn a_value_that_the_wal_overwrites_and_users_that_are_known_are_not_lost() {
+fn flipped_bits_in_an_overwritten_value_a_user_and_a_lease_lose_nothing() {
     let (server, card) = start(Server::new());
     server.cli().ok(["put", NOTE_KEY, NOTE]);
 
     card.flip_in_database(NOTE);
     card.flip_in_database("gardener");
+    card.flip_in_database("leasing");
     check(&server);
 
     wait_until_complete(&server);
