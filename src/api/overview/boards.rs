@@ -348,11 +348,12 @@ fn board_conditions(
         found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
     }
 
-    // Without a leader, `all_conditions` lacks the conditions of the other boards.
+    // Without a leader, `all_conditions` may lack the conditions of the other boards.
     let is_leaderless_peer = !has_leader && id != api.member.id();
     if let Some(report) = board.report()
         && is_leaderless_peer
     {
+        found.retain(|known| report.conditions.iter().all(|polled| polled.code != known.code));
         found.extend_from_slice(&report.conditions);
     }
 

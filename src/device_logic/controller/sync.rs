@@ -54,6 +54,13 @@ impl Controller {
             self.finish_startup(now);
         }
 
+        // A pending claim must not take the withdrawal of its command for that command.
+        for (name, device) in self.devices.iter_mut() {
+            if self.keys.device(name).contradicts_command_in(previous_keys.device(name)) {
+                device.forget_command();
+            }
+        }
+
         self.replay_snapshot(now, rows, &previous_keys, timing);
         self.link.finish_sync();
 

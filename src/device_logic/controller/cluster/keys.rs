@@ -205,6 +205,14 @@ impl DeviceKeys {
         self.revision(KeyPart::Set) > self.revision(KeyPart::Reason)
     }
 
+    /// Tells whether `set` has other content than before, in the same revision. That happens if
+    /// this board's revisions were wrong, and its store has been repaired.
+    pub(crate) fn contradicts_command_in(&self, before: &DeviceKeys) -> bool {
+        self.revision(KeyPart::Set) == before.revision(KeyPart::Set)
+            && (self.is_leased() != before.is_leased()
+                || self.text(KeyPart::Set) != before.text(KeyPart::Set))
+    }
+
     /// Tells whether `set` is on a lease.
     pub(crate) fn is_leased(&self) -> bool {
         self.rows.get(&KeyPart::Set).is_some_and(|row| !row.lease.is_none())

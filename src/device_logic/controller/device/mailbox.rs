@@ -124,6 +124,12 @@ impl Device {
         self.mark_changed(Urgency::Immediate);
     }
 
+    /// Forgets the last command without an outcome, because its revision was wrong.
+    pub(crate) fn forget_command(&mut self) {
+        self.mailbox.claim = None;
+        self.mailbox.received = Revision(0);
+    }
+
     pub(crate) fn is_claiming(&self) -> bool {
         self.mailbox.claim.is_some()
     }

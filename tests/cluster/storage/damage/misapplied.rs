@@ -15,6 +15,10 @@ use crate::devices::fixture::{install_recording_relay, recorded_levels, set_conf
 const KEY: &str = "house/settings/159";
 const VALUE: &str = "setting-159";
 const PUMP_BOARD: usize = 2;
+const DEVICES: &str = "
+    devices.pump.command = '$DIR/relay pump'
+    devices.lamp.command = '$DIR/relay lamp'
+";
 
 fn hide_key(cluster: &mut Cluster, member: usize) {
     // A restart empties the caches. The check after it must not find the damage.
@@ -43,14 +47,19 @@ fn create_key_if_missing(cluster: &Cluster, via: usize) {
     cluster.call(via, "/v3/kv/txn", &txn);
 }
 
-/// Sends a command from `m0` immediately after `diverged` has misapplied the transaction.
-fn assert_no_withdrawn_command_runs(diverged: usize) {
+fn start_with_pump(diverged: usize) -> Cluster {
     let mut cluster = start_cluster_with(|cluster| {
         install_recording_relay(cluster.server(PUMP_BOARD));
-        set_config(cluster.server_mut(PUMP_BOARD), "devices.pump.command = '$DIR/relay pump'");
+        set_config(cluster.server_mut(PUMP_BOARD), DEVICES);
     });
     hide_key(&mut cluster, diverged);
     cluster.cli(0).retry("gpio set m2/pump off");
+    cluster
+}
+
+/// Sends a command from `m0` immediately after `diverged` has misapplied the transaction.
+fn assert_no_withdrawn_command_runs(diverged: usize) {
+    let cluster = start_with_pump(diverged);
 
     create_key_if_missing(&cluster, 1);
     let output = cluster.cli(0).run("gpio set m2/pump on");
@@ -71,6 +80,23 @@ fn diverged_board_does_not_run_a_withdrawn_command() {
 #[ignore = "slow"]
 fn diverged_board_does_not_report_a_command_that_ran_as_withdrawn() {
     assert_no_withdrawn_command_runs(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn command_that_was_withdrawn_does_not_run_after_the_repair() {
+    let cluster = start_with_pump(PUMP_BOARD);
+    cluster.move_leader_to(0);
+    cluster.pause(PUMP_BOARD);
+    create_key_if_missing(&cluster, 0);
+    cluster.cli(0).fails("gpio set m2/pump on");
+
+    // The board gives the command the revision that the others have given its withdrawal.
+    cluster.resume(PUMP_BOARD);
+    wait_until_repaired(&cluster, PUMP_BOARD);
+    cluster.cli(0).retry("gpio set m2/lamp on");
+
+    assert!(!recorded_levels(cluster.server(PUMP_BOARD), "pump").contains(&"on".to_owned()));
 }
 
 #[test]
