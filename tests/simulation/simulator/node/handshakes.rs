@@ -59,7 +59,7 @@ impl Simulation {
 
     /// Delivers the sender's history, if it is new to the receiver.
     pub fn deliver_history(&mut self, from: NodeId, to: NodeId) -> SimResult {
-        if !self.config.network.handshakes || !self.is_running(from) || !self.is_running(to) {
+        if !self.receives_histories(to) || !self.is_running(from) || !self.is_running(to) {
             return Ok(());
         }
 
@@ -71,6 +71,13 @@ impl Simulation {
         }
         sender.sent_histories.insert(connection, report.clone());
         self.step_replica(to, Event::History { by: from, report })
+    }
+
+    /// Histories also depose old leaders and restrict votes, which would hide other bugs. Unless a
+    /// quorum loses writes, Raft must be safe without them, so some nodes get none.
+    fn receives_histories(&self, id: NodeId) -> bool {
+        let is_exempt = self.config.scenario.is_some() || id.0.is_multiple_of(2);
+        self.config.network.handshakes && (self.config.may_fork() || !is_exempt)
     }
 
     /// A new conflict is sent immediately. It is false unless a disk has lost writes unnoticed.
