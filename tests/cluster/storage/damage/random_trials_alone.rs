@@ -219,8 +219,13 @@ fn a_single_board_keeps_its_devices_and_needs_a_person_only_for_lost_data() {
     let mut counts = BTreeMap::new();
     let mut need_person = 0;
     let count = |(target, outcome): (Target, Outcome)| {
-        need_person += u64::from(matches!(outcome, Outcome::NeedsPerson(_)));
-        *counts.entry(format!("{target:?} {outcome:?}")).or_insert(0) += 1;
+        let label = if let Outcome::NeedsPerson(loss) = outcome {
+            need_person += 1;
+            format!("NeedsPerson: {loss}")
+        } else {
+            format!("{outcome:?}")
+        };
+        *counts.entry(format!("{target:?} {label}")).or_insert(0) += 1;
     };
     random::run_seeds(first_seed..first_seed + trials, |seed| Ok(run_trial(seed)), count);
 
