@@ -105,7 +105,7 @@ fn learner_that_returns_decides_between_two_voters() {
     let learner = 2;
     cluster.stop(learner);
     cluster.spawn(DIVERGED);
-    cluster.server(HEALTHY).wait_for_condition("data-conflict");
+    cluster.server(DIVERGED).wait_for_condition("data-conflict");
 
     cluster.spawn(learner);
 
