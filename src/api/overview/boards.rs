@@ -200,7 +200,12 @@ async fn take_snapshot(api: &Api) -> Result<BoardsSnapshot, Error> {
     let mut boards = Vec::with_capacity(members.len());
     for info in members {
         let role = if has_autopilot { roles.iter().find(|role| role.id == info.id) } else { None };
-        let contact = contact_of(info.id, &unreachable, &undecided);
+        // A board with failed storage has closed its connections, so it cannot judge the others.
+        let contact = if api.member.health().has_storage_failed() && info.id != api.member.id() {
+            Contact::Pending
+        } else {
+            contact_of(info.id, &unreachable, &undecided)
+        };
         let polled = if info.id == api.member.id() {
             Ok(local_report.clone())
         } else {
@@ -350,11 +355,12 @@ fn board_conditions(
         found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
     }
 
-    // Without a leader, `all_conditions` lacks the conditions of the other boards.
+    // Without a leader, `all_conditions` may lack the conditions of the other boards.
     let is_leaderless_peer = !has_leader && id != api.member.id();
     if let Some(report) = board.report()
         && is_leaderless_peer
     {
+        found.retain(|known| report.conditions.iter().all(|polled| polled.code != known.code));
         found.extend_from_slice(&report.conditions);
     }
 
