@@ -62,7 +62,9 @@ fn every_command_names_a_wrong_file() {
     for command in
         ["join --from-backup", "snapshot status", "snapshot restore", "export --backup", "import"]
     {
-        assert_contains(&hall.cli().fails(format!("{command} {file}")), "compressed with gzip");
+        let output = hall.cli().run(format!("{command} {file}"));
+        assert!(!output.is_success(), "{output:?}");
+        assert_contains(&output.stderr, "compressed with gzip");
     }
 }
 
