@@ -47,7 +47,7 @@ fn backup_saves_a_snapshot_to_a_file() {
 
     assert!(output.is_success(), "{output:?}");
     assert_eq!(output.stdout, "Snapshot saved at backup.db\n");
-    assert_eq!(output.stderr, "");
+    assert_contains(&output.stderr, "It leaves out access tokens");
     assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
 }
 
@@ -254,7 +254,7 @@ fn a_backup_without_a_leader_succeeds_with_a_warning() {
     wait::until("a backup with a leader prints no warning", || {
         let output = cli.run("backup saved");
         assert!(output.is_success(), "{output:?}");
-        output.stderr.is_empty()
+        !output.stderr.contains("Warning")
     });
 
     // One of two voters is not a quorum.
@@ -266,6 +266,6 @@ fn a_backup_without_a_leader_succeeds_with_a_warning() {
     for command in ["backup saved", "backup -"] {
         let output = cli.run(command);
         assert!(output.is_success(), "{command}: {}", output.stderr);
-        assert_message(command, &output.stderr);
+        assert_message(command, output.stderr.lines().next().unwrap());
     }
 }

@@ -58,7 +58,12 @@ impl Help {
     pub(super) fn subcommands(&self) -> Vec<&str> {
         let entries = if self.command.is_empty() {
             // The top-level help groups the commands under several headings.
-            self.entries(|heading| !matches!(heading, "Get started" | "Options" | "Client options"))
+            self.entries(|heading| {
+                !matches!(
+                    heading,
+                    "Get started" | "If you have lost" | "Options" | "Client options"
+                )
+            })
         } else {
             self.section("Commands")
         };

@@ -108,7 +108,8 @@ fn a_new_sd_card_is_told_to_join_a_cluster_that_runs_or_was_restored() {
     let [a, b] = start_cluster(["a", "b"]);
     let with_ca = save_backup_with_flags(&a, "full", "--full");
     let without_ca = save_backup_with_flags(&b, "full", "--full");
-    restart_with_new_sd_card(&b);
+    b.systemctl("stop");
+    let b = start_board("b");
     let starts = b.start_count();
     let advice = format!("`sudo solder join --from-backup {without_ca}`");
 
