@@ -104,10 +104,9 @@ impl Replacement {
             return None;
         }
 
-        // The backup stays inside a mount point. Until there is a member, it also shows that the
-        // directory is Solder's.
+        // The backup stays inside a mount point, or if the parent is read-only.
         let sibling = swap::backup_path(&self.dir);
-        let has_moved = has_data(&self.dir) && fs::rename(&self.backup, &sibling).is_ok();
+        let has_moved = fs::rename(&self.backup, &sibling).is_ok();
         Some(if has_moved { sibling } else { self.backup })
     }
 
@@ -290,7 +289,7 @@ pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
     let copier = Copier::new(dir)?;
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
-        if swap::is_swapped(&name.to_string_lossy()) {
+        if swap::is_swapped(dir, &name.to_string_lossy()) {
             copier.copy(&dir.join(&name), &new.join(&name))?;
         }
     }

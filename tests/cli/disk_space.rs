@@ -234,5 +234,5 @@ fn a_snapshot_can_be_saved_from_a_read_only_disk() {
     let target = scratch.path().join("data");
     fs::create_dir_all(target.join("lost+found")).unwrap();
     cli.ok(restore_command(&file, &target));
-    assert_eq!(file_names(&target), ["LOCK", "db", "lost+found", "member.toml", "wal"]);
+    assert_eq!(file_names(&target), ["db", "lost+found", "member.toml", "wal"]);
 }

@@ -14,8 +14,8 @@
 //! a server from starting with an empty store instead.
 //!
 //! `member.toml`, which holds the member's identity, leaves first and arrives last. A version that
-//! does not know these steps therefore rejects a half-swapped directory. `LOCK`, `lost+found`,
-//! backups and files that are not Solder's stay where they are.
+//! does not know these steps therefore rejects a half-swapped directory. `LOCK`, `lost+found` and
+//! backups stay where they are. So do other programs' files, if the directory is a mount point.
 //!
 //! Root runs these steps in a directory that the service's user can write. So the progress is
 //! recorded only in fixed directory names, and no step follows a symbolic link.
@@ -110,7 +110,7 @@ impl ContentSwap {
         sync_directory(&self.dir)?;
 
         for name in list_member_last(&self.dir)?.iter().rev() {
-            if is_swapped(&name.to_string_lossy()) || new_names.contains(name) {
+            if is_swapped(&self.dir, &name.to_string_lossy()) || new_names.contains(name) {
                 move_durably(&self.dir.join(name), &outgoing.join(name))?;
                 crash_point(&format!("swap-out-{}", name.display()));
             }
@@ -230,10 +230,20 @@ pub fn abandoned_scratch(dir: &Path) -> Option<PathBuf> {
     scratch.exists().then_some(scratch)
 }
 
-/// Returns whether this entry of a data directory is part of the data that a swap replaces.
-pub fn is_swapped(name: &str) -> bool {
-    let stays = name == LOCK || name == LOST_AND_FOUND || is_left_by_swap(name);
-    !stays && (is_known_file(name) || name == UNFINISHED_RESTORE)
+/// Returns whether this entry of `dir` is part of the data that a swap replaces.
+pub fn is_swapped(dir: &Path, name: &str) -> bool {
+    let stays = [LOCK, LOST_AND_FOUND, OUTGOING].contains(&name) || is_left_by_swap(name);
+    let is_data = is_known_file(name) || name == UNFINISHED_RESTORE;
+    !stays && (is_data || may_move_foreign(dir, name))
+}
+
+/// A partition may be shared with other programs, and another user's directory cannot be moved.
+fn may_move_foreign(dir: &Path, name: &str) -> bool {
+    // Renaming `.` always fails, and the error is `EXDEV` if the paths are on different mounts.
+    let is_mount_point = rustix::fs::rename(dir.join("."), dir.join("../.")) == Err(Errno::XDEV);
+    let owner = |metadata: fs::Metadata| metadata.uid();
+    !is_mount_point
+        && fs::symlink_metadata(dir.join(name)).map(owner).ok() == fs::metadata(dir).map(owner).ok()
 }
 
 /// Returns whether a swap leaves an entry of this name next to the data.

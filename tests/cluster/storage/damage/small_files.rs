@@ -100,7 +100,7 @@ impl House {
     #[track_caller]
     fn wait_for_report(&self, file: &str) {
         wait::until(&format!("the status names {file}"), || {
-            let codes = [DAMAGED, REPAIRED, "services-file-damaged"];
+            let codes = [DAMAGED, REPAIRED, "services-missing"];
             let found = conditions(self.server.address(), &codes).unwrap_or_default();
             found.iter().any(|condition| condition.to_string().contains(file))
         });
@@ -116,7 +116,8 @@ impl House {
 
             let is_history = file.starts_with("past/2");
             let has_no_content = file.ends_with("LOCK") || file.ends_with(".restarts");
-            if !is_history && !has_no_content && file != "devices.live" {
+            let is_recreated = file == "devices.live" || file.starts_with("tls/client.");
+            if !is_history && !has_no_content && !is_recreated {
                 self.wait_for_report(file);
             }
         }
