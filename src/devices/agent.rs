@@ -356,8 +356,7 @@ impl DeviceAgent {
             return;
         }
 
-        let files = self.files.clone();
-        let write = unblock(move || files.write(all, durable, &left_on));
+        let write = self.files.clone().save(all, durable, left_on);
         self.spawn(write, |agent, now, result| {
             agent.controller.saved(now, result.map_err(EffectError::new));
         });

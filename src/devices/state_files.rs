@@ -21,10 +21,14 @@ use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Once;
+use std::time::Duration;
 
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
+use solder_base::blocking::unblock;
+use solder_base::signal::within;
 use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
 use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs};
 
@@ -32,6 +36,9 @@ use super::markers::Marker;
 
 const LIVE_FILE: &str = "devices.live";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+
+/// A save that takes longer than this has stalled. Slow SD cards need up to a second for a sync.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The content of `devices.toml`.
 #[derive(Default, Serialize, Deserialize)]
@@ -74,7 +81,7 @@ pub(super) struct RestoredOutputs {
     pub(super) has_rebooted: bool,
 }
 
-/// Reads and writes both files. All methods block.
+/// Reads and writes both files. The methods block, unless they are async.
 #[derive(Clone)]
 pub(super) struct StateFiles {
     data_dir: PathBuf,
@@ -137,6 +144,54 @@ impl StateFiles {
             return None;
         }
         Some(live)
+    }
+
+    /// Runs `write` on another thread.
+    pub(super) async fn save(
+        self,
+        all: SavedOutputs,
+        durable: Option<SavedOutputs>,
+        left_on: LeftOnOutputs,
+    ) -> Result<(), FileError> {
+        let files = self.clone();
+        let outputs = all.clone();
+        let write = unblock(move || files.write(outputs, durable, &left_on));
+        self.guard_against_stall(all, STALL_TIMEOUT, write).await
+    }
+
+    /// While a save has stalled, outputs keep switching, and no later save can record their
+    /// deadlines. So `devices.live` shows every output as timed, and a crash switches all off.
+    async fn guard_against_stall<T>(
+        &self,
+        all: SavedOutputs,
+        timeout: Duration,
+        write: impl Future<Output = T>,
+    ) -> T {
+        let mut write = pin!(write);
+        if let Some(result) = within(timeout, &mut write).await {
+            return result;
+        }
+
+        let mut in_doubt = all.clone();
+        for saved in in_doubt.values_mut() {
+            saved.timed = true;
+            saved.millionths = 0;
+        }
+        self.replace_live_outputs(in_doubt).await;
+
+        let result = write.await;
+        self.replace_live_outputs(all).await;
+        result
+    }
+
+    async fn replace_live_outputs(&self, outputs: SavedOutputs) {
+        let files = self.clone();
+        let replace = move || {
+            if let Some(live) = files.read_live() {
+                files.write_live(&LiveFile { outputs, ..live }, true);
+            }
+        };
+        unblock(replace).await;
     }
 
     /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty
@@ -298,6 +353,23 @@ mod tests {
 
         files.write(lamp(4), Some(SavedOutputs::new()), &LeftOnOutputs::new()).expect("free space");
         assert!(!OUTPUTS.file(dir.path()).path().exists());
+    }
+
+    #[test]
+    fn every_output_counts_as_timed_while_a_save_has_stalled() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let files = StateFiles::new(dir.path(), "a");
+        files.write(lamp(1), None, &LeftOnOutputs::new()).expect("free space");
+
+        let stall_until_timed = async {
+            while !files.read_live().is_some_and(|live| live.outputs["lamp"].timed) {
+                futures_lite::future::yield_now().await;
+            }
+        };
+        let save = files.guard_against_stall(lamp(1), Duration::ZERO, stall_until_timed);
+        async_io::block_on(within(Duration::from_secs(30), save)).expect("the lamp is timed");
+
+        assert_eq!(files.read_live().expect("an intact file").outputs, lamp(1));
     }
 
     #[test]
