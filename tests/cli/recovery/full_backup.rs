@@ -196,7 +196,8 @@ fn the_printed_steps_replace_a_static_member() {
         assert_contains(&error, "solder member add c");
     }
 
-    restore_backup(lost, &backup);
+    assert_eq!(lost.cli().error_code(["restore", &backup]), "rejected");
+    lost.cli().ok(["restore", "--new-cluster", &backup]);
     lost.systemctl("stop");
     fs::rename(lost.path("data"), lost.path("old")).unwrap();
     fs::create_dir(lost.path("data")).unwrap();

@@ -86,6 +86,7 @@ fn a_backup_of_another_cluster_turns_authentication_off_only_on_request() {
     let other = start_board("hall");
     other.cli().ok("user add alice:pw");
     let backup = save_backup(&other, "backup");
+    other.systemctl("stop");
     let board = start_board("kitchen");
     enable_auth(&board);
 

@@ -135,12 +135,19 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
 
 /// Stops a restore that would split a cluster, and warns if a recovery would keep more data.
 fn check_remedy(remedy: Remedy<'_>, args: &RestoreArgs) -> CliResult {
+    let static_steps = match remedy {
+        Remedy::RejoinStatic { .. } => {
+            ". Remove the old member first. With a full backup, `sudo solder join --from-backup \
+             FILE` lists the steps that keep its devices"
+        }
+        _ => "",
+    };
     match remedy {
         Remedy::Restore | Remedy::Stay => Ok(()),
         Remedy::Rejoin { .. } | Remedy::RejoinStatic { .. } => Err(CliError::other(format!(
             "the backup's cluster is running and has a quorum, so a restore would split it. \
              Nothing was changed\n\
-             To replace a board's SD card, {remedy} here\n\
+             To replace a board's SD card, {remedy} here{static_steps}\n\
              To start a second cluster with the backup's data anyway, pass --new-cluster"
         ))
         .with_code(ErrorCode::Rejected)),
