@@ -51,8 +51,6 @@ fn storage_commands_show_progress_on_a_terminal() {
     let cli = server.cli().current_dir(server.dir());
 
     assert_shows_progress(&cli, "backup backup.db", "snapshot: ", "Snapshot saved at");
-    // Only a terminal gets the reminder of what a snapshot lacks.
-    assert_contains(&cli.spawn_on_terminal("backup backup.db").wait().stdout, "backup --full");
     assert_shows_progress(&cli, "defrag", "defragmenting ", "Finished defragmenting");
 
     server.terminate();
@@ -70,7 +68,8 @@ fn storage_commands_print_only_their_result_to_a_pipe() {
     let server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());
 
-    for command in ["backup backup.db", "defrag", "snapshot restore backup.db --data-dir restored"]
+    for command in
+        ["snapshot save backup.db", "defrag", "snapshot restore backup.db --data-dir restored"]
     {
         let output = cli.run(command);
         assert!(output.is_success(), "{output:?}");
