@@ -4,6 +4,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 
+use solder_base::system::local_server::NOT_SERVING_PREFIX;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
 use solder_cluster::member::Member;
@@ -60,7 +61,7 @@ impl ServiceStatus {
         // The prefix stops a rolling upgrade, and makes `solder join` and `solder restore` fail.
         let health = self.member.health();
         let mut line = match health.damage_condition().filter(|_| health.has_storage_failed()) {
-            Some(failure) => format!("{}{failure}", notify::NOT_SERVING_PREFIX),
+            Some(failure) => format!("{NOT_SERVING_PREFIX}{failure}"),
             None => serving.to_owned(),
         };
         for condition in self.conditions.borrow().iter() {
