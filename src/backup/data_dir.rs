@@ -99,7 +99,10 @@ impl Replacement {
                 &solder_config::DeviceKeyLayout,
             )
         });
-        let is_unused = matches!(evidence_of_use, Ok(Ok(None)));
+        // A relative link leads nowhere from inside the backup, so its store seems to be missing.
+        let db = self.backup.join("db");
+        let is_unreachable = db.is_symlink() && !db.exists();
+        let is_unused = matches!(evidence_of_use, Ok(Ok(None))) && !is_unreachable;
         if is_unused && fs::remove_dir_all(&self.backup).is_ok() {
             return None;
         }
@@ -381,6 +384,20 @@ mod tests {
         assert_eq!(names(&dir), ["member.toml", SERVICES_FILE]);
 
         assert_ne!(clear().backup, clear().backup);
+    }
+
+    #[test]
+    fn keeps_old_data_whose_store_is_behind_a_relative_link() {
+        let parent = tempfile::TempDir::new().unwrap();
+        let dir = parent.path().join("solder");
+        fs::create_dir(&dir).unwrap();
+        fs::create_dir(parent.path().join("disk")).unwrap();
+        std::os::unix::fs::symlink("../disk", dir.join("db")).unwrap();
+        fs::write(dir.join("db/data.mdb"), "old").unwrap();
+
+        let backup = replace(&dir, owner_of(&dir), |_| Ok(())).unwrap().commit();
+
+        assert!(backup.is_some_and(|backup| backup.join("db/data.mdb").exists()));
     }
 
     #[test]
