@@ -13,14 +13,14 @@
 use std::path::{Path, PathBuf};
 
 use solder_base::system::act_as_owner;
-use solder_base::types::{Bytes, ClusterId, Index};
+use solder_base::types::Bytes;
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::startup::ClusterSummary;
 use solder_command::{CliError, CliResult, systemd};
-use solder_raft_store::snapshot;
 
 use crate::board_part::BoardPart;
+use crate::file::read_cluster;
 
 /// The file for a snapshot's CA.
 pub fn path(snapshot: &Path) -> PathBuf {
@@ -63,7 +63,7 @@ pub fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
 /// This compares member keys, because unrelated clusters can have the same cluster ID. Returns the
 /// path of the new file.
 pub fn save(mut local: LocalCa, snapshot: &Path) -> CliResult<PathBuf> {
-    let cluster = read_cluster(snapshot, local.copy.cluster())?;
+    let cluster = read_cluster(snapshot)?;
     if !local.is_held_by_member_of(&cluster) {
         return Err(CliError::other(
             "the CA was not saved, because the data directory's key does not belong to a member \
@@ -75,12 +75,6 @@ pub fn save(mut local: LocalCa, snapshot: &Path) -> CliResult<PathBuf> {
     local.copy.set_cluster_identity(cluster.identity());
     local.copy.write(&path)?;
     Ok(path)
-}
-
-/// Reads only the member rows of a snapshot, which are enough to identify its cluster.
-pub fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
-    let rows = snapshot::members(snapshot)?;
-    Ok(ClusterSummary::new(id, Index::default(), &rows))
 }
 
 /// Reads the CA in a full backup, or else next to a snapshot of `cluster`. Fails if a backup of

@@ -9,7 +9,7 @@ use solder_cluster::startup::{
 };
 use solder_command::{CliError, CliResult, ErrorCode, progress};
 use solder_raft_store::snapshot::{
-    self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract,
+    self, BlockReader, BlockSource as _, RestoreReport, SnapshotError, SnapshotExtract,
 };
 use solder_services::SERVICES_PREFIX;
 
@@ -95,6 +95,13 @@ impl Backup {
             }
         }
     }
+}
+
+/// Reads only the beginning of a snapshot, which is enough to identify its cluster.
+pub fn read_cluster(path: &Path) -> CliResult<ClusterSummary> {
+    let skip_hash_check = false;
+    let head = BlockReader::open(path, skip_hash_check)?.head()?;
+    Ok(ClusterSummary::new(head.cluster, head.applied.index, &snapshot::members(path)?))
 }
 
 /// The usual advice is to save the snapshot again, but its cluster may no longer exist.

@@ -10,7 +10,6 @@
 //! offline into that of a new cluster with one member. That loses writes which only other boards
 //! have, and splits the cluster if those boards still run. Hence the probe and the confirmation.
 
-use async_io::block_on;
 use solder_base::system::{Owner, act_as_owner};
 use solder_cluster::board;
 use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
@@ -114,13 +113,14 @@ pub fn convert(
     let own = stored.map_err(|error| CliError::file(dir, &error))??.ok_or_else(|| {
         CliError::other("this board has no data. Run `sudo solder recover` on another board")
     })?;
-    let responses =
-        block_on(members::ask(&members::clients(settings, None), &own.cluster, Some(&own)));
+    let responses = members::ask(settings, None, &own.cluster, Some(&own));
     let newest = newest_copy(&own, &responses);
 
     let mut unrevoked = own.inherited.clone();
     unrevoked.retain_shared(&newest.inherited, &[]);
-    let tokens = tokens::select(choice, &unrevoked.token_names(), prompt)?;
+    let offered = unrevoked.token_names();
+    let choice = choice.or_else(|| prompt(&offered));
+    let tokens = tokens::parse_choice(choice.as_deref().unwrap_or("all"), &offered)?;
 
     let incarnation = data_dir::inspect(dir, board::incarnation);
     let recovery = Recovery {

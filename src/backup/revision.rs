@@ -11,10 +11,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use solder_base::types::Revision;
 use solder_cluster::board::AutoCompaction;
 use solder_cluster::clock;
-use solder_config::Settings;
 
-use crate::file::{Backup, BackupFile};
-use crate::restore::RestoreOptions;
+use crate::file::BackupFile;
+use crate::restore::RestoreAttempt;
 use crate::survey::Survey;
 use crate::warning::Warning;
 
@@ -35,26 +34,24 @@ const HOUR_US: i64 = 3_600_000_000;
 
 /// Returns the revision of a restored cluster. `None` keeps the backup's revision and history.
 pub(crate) fn for_restore(
-    settings: &Settings,
-    backup: &Backup,
+    attempt: &RestoreAttempt<'_>,
     survey: &Survey,
-    options: &RestoreOptions,
     warnings: &mut Vec<Warning>,
 ) -> Option<Revision> {
-    let saved = backup.contents.head.revision;
+    let saved = attempt.backup.contents.head.revision;
     let highest = survey.revision;
-    let bump = options.bump_revision;
-    let is_static = settings.peers.initial_cluster.len() > 1;
+    let bump = attempt.bump_revision;
+    let is_static = !attempt.is_alone();
 
     // Clients that move from etcd resume their watches.
-    let is_etcd = matches!(backup.file, BackupFile::Etcd(_));
+    let is_etcd = matches!(attempt.backup.file, BackupFile::Etcd(_));
     if is_etcd && bump.is_none() && (is_static || highest == saved) {
         return None;
     }
 
     // The raised revision makes all of the backup's history old enough to be compacted.
-    if options.keep_history
-        && let Some(AutoCompaction::Revisions(count)) = settings.store.auto_compaction
+    if attempt.keep_history
+        && let Some(AutoCompaction::Revisions(count)) = attempt.settings.store.auto_compaction
     {
         warnings.push(Warning::ShortHistory(count));
     }

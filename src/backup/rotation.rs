@@ -20,9 +20,10 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::retry_on_intr;
 use solder_base::input::percent_encode;
 use solder_base::system::if_exists;
-use solder_cluster::startup::{BackupRelation, ClusterSummary};
+use solder_cluster::startup::BackupRelation;
 use solder_command::{CliError, CliResult, ErrorCode};
-use solder_raft_store::snapshot::{self, BlockReader, BlockSource as _};
+
+use crate::file::read_cluster;
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const COMPLETE_SUFFIX: &str = ".backup";
@@ -102,15 +103,9 @@ impl Rotation {
 /// Whether `new` is a later backup of the cluster of `old`, or of a cluster that was restored from
 /// there. Reads only the beginning of each store.
 fn supersedes(new: &Path, old: &Path) -> bool {
-    let (Some(new), Some(old)) = (read_cluster(new), read_cluster(old)) else { return false };
+    let (Ok(new), Ok(old)) = (read_cluster(new), read_cluster(old)) else { return false };
     let has_same_ca = false;
     new.relation_to(&old, has_same_ca) == BackupRelation::Newer
-}
-
-fn read_cluster(path: &Path) -> Option<ClusterSummary> {
-    let skip_hash_check = false;
-    let head = BlockReader::open(path, skip_hash_check).ok()?.head().ok()?;
-    Some(ClusterSummary::new(head.cluster, head.applied.index, &snapshot::members(path).ok()?))
 }
 
 /// The backups of one board in a directory, which other boards and programs may use too.
@@ -155,7 +150,7 @@ impl Series<'_> {
         let mut newest: Vec<PathBuf> = Vec::new();
         for time in self.list(COMPLETE_SUFFIX).unwrap_or_default().into_iter().rev() {
             let path = self.path(time, COMPLETE_SUFFIX);
-            if read_cluster(&path).is_some() && !newest.iter().any(|new| supersedes(new, &path)) {
+            if read_cluster(&path).is_ok() && !newest.iter().any(|new| supersedes(new, &path)) {
                 newest.push(path);
             }
         }

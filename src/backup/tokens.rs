@@ -6,19 +6,6 @@ use solder_command::{CliError, CliResult, ErrorCode};
 /// Offers these tokens to the operator, and returns the reply if there is one.
 pub type TokenPrompt = fn(&[String]) -> Option<String>;
 
-/// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Without
-/// a terminal, all tokens stay valid.
-pub(crate) fn select(
-    choice: Option<String>,
-    tokens: &[String],
-    prompt: TokenPrompt,
-) -> CliResult<Vec<String>> {
-    match choice.or_else(|| prompt(tokens)) {
-        Some(choice) => parse_choice(&choice, tokens),
-        None => Ok(tokens.to_vec()),
-    }
-}
-
 /// Parses `all`, `none` or a list of names. Fails if a name is not in `tokens`.
 pub fn parse_choice(choice: &str, tokens: &[String]) -> CliResult<Vec<String>> {
     let choice = input::unquote(choice);

@@ -177,13 +177,7 @@ impl<'a> PartPlan<'a> {
 
 /// A backup has no join settings, so they do not count as a difference.
 fn is_equivalent(old: &Entry, new: &Entry) -> bool {
-    if old == new {
-        return true;
-    }
-
-    let mut stripped = old.clone();
-    stripped.set_content(join_settings::strip(&old.content));
-    stripped == *new
+    old == new || old.clone().with_content(join_settings::strip(&old.content)) == *new
 }
 
 #[derive(Default, Serialize)]

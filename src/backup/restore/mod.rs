@@ -20,6 +20,7 @@ pub mod offline;
 pub mod preview;
 
 use async_signal::Signals;
+use serde::Serialize;
 use solder_base::system::act_as_owner;
 use solder_base::types::{AuthState, Revision};
 use solder_cluster::board;
@@ -31,7 +32,7 @@ use solder_config::{Settings, member_options};
 use solder_raft_store::snapshot;
 use solder_services::{RestoredDrains, saved_instance_ids};
 
-use crate::board_part::Installation;
+use crate::board_part::{Installation, PartReport};
 use crate::data_dir::{self, Replacement};
 use crate::file::Backup;
 use crate::restore::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
@@ -41,16 +42,13 @@ use crate::survey::{Survey, SurveyReport};
 use crate::tokens::TokenPrompt;
 use crate::warning::Warning;
 
-/// The operator's choices, which `solder restore --help` describes.
-pub struct RestoreOptions {
+pub struct RestoreAttempt<'a> {
+    // The operator's choices, which `solder restore --help` describes.
     pub auth_from_backup: bool,
     pub keep_history: bool,
     pub bump_revision: Option<i64>,
     pub prompt: TokenPrompt,
-}
 
-pub struct RestoreAttempt<'a> {
-    pub options: RestoreOptions,
     pub unit: &'a Unit,
     /// The settings from the backup, once its files are installed.
     pub settings: Settings,
@@ -68,13 +66,6 @@ struct Credentials {
     ca: Option<CaBackup>,
     tokens: ChosenTokens,
     auth: AuthState,
-}
-
-/// What the new data directory contains.
-struct NewData {
-    board_name: String,
-    keys: u64,
-    services: Vec<String>,
 }
 
 impl<'a> RestoreAttempt<'a> {
@@ -96,17 +87,12 @@ impl<'a> RestoreAttempt<'a> {
         let mut survey = Survey::take(&self.settings, self.backup, current.as_ref(), ca.as_ref());
         let newest = survey.newest(current.as_ref());
         let mut warnings = Vec::new();
-        let raised = revision::for_restore(
-            &self.settings,
-            self.backup,
-            &survey,
-            &self.options,
-            &mut warnings,
-        );
+        let raised = revision::for_restore(self, &survey, &mut warnings);
         let credentials = self.choose_credentials(newest, ca, choice)?;
         let drains = self.newer_drains(current.as_ref());
-        let NewData { board_name, keys, services } =
-            self.replace_data(newest, &credentials, raised, drains)?;
+        let (board_name, keys) = self.replace_data(newest, &credentials, raised, drains)?;
+        // The server runs no service from an unreadable file, so all need to be added again.
+        let services = saved_instance_ids(&self.settings.data_dir).unwrap_or_default();
         if let Some(installation) = &self.installation {
             installation.release()?;
         }
@@ -114,15 +100,12 @@ impl<'a> RestoreAttempt<'a> {
         let restart = self.unit.restart()?;
         let poll = async || poll_serving(&client, self.is_alone()).await;
         let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
-        let awaits_quorum = readiness == Readiness::AwaitingQuorum;
 
         let Credentials { ca, tokens, auth } = credentials;
-        let backup = self.backup;
-        let has_unchosen_tokens = tokens.has_unchosen;
         warnings.extend(tokens.warning);
         survey.report.silent_boards.remove(&board_name);
         let outcome = RestoreOutcome {
-            backup,
+            backup: self.backup,
             settings: self.settings.clone(),
             replaced: survey.replaced(current),
             name: board_name,
@@ -131,18 +114,19 @@ impl<'a> RestoreAttempt<'a> {
             kept_ca: ca.is_some(),
             services,
         };
-        Ok(RestoredBoard {
-            outcome,
+        let report = RestoreSummary {
             keys,
-            awaits_quorum,
-            has_unchosen_tokens,
-            warnings,
+            revision: self.backup.contents.head.revision.0,
+            awaits_quorum: readiness == Readiness::AwaitingQuorum,
+            old_data: None,
+            board: None,
             survey: survey.report,
-        })
+        };
+        Ok(RestoredBoard { outcome, report, has_unchosen_tokens: tokens.has_unchosen, warnings })
     }
 
     /// Whether the board starts a cluster alone, and not with others from a static member list.
-    fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.settings.peers.initial_cluster.len() <= 1
     }
 
@@ -195,32 +179,27 @@ impl<'a> RestoreAttempt<'a> {
         let ca = if uses_invitations { ca } else { None };
 
         let keeps_certificate = ca.is_some() || self.settings.clients.client_tls.is_some();
-        let tokens =
-            choose_tokens(self.backup, current, choice, keeps_certificate, self.options.prompt)?;
-
-        let saved_auth = &self.backup.cluster.auth;
-        let auth = if self.options.auth_from_backup {
-            saved_auth.clone()
-        } else {
-            choose_auth(saved_auth, current)
-        };
+        let tokens = choose_tokens(self.backup, current, choice, keeps_certificate, self.prompt)?;
+        let auth =
+            choose_auth(&self.backup.cluster.auth, current.filter(|_| !self.auth_from_backup));
         Ok(Credentials { ca, tokens, auth })
     }
 
-    /// Builds the new data directory and swaps it in.
+    /// Builds the new data directory and swaps it in. Returns the board's name, and the number of
+    /// keys.
     fn replace_data(
         &mut self,
         current: Option<&CurrentData>,
         credentials: &Credentials,
         raised: Option<Revision>,
         drains: Option<RestoredDrains>,
-    ) -> CliResult<NewData> {
+    ) -> CliResult<(String, u64)> {
         let dir = &self.settings.data_dir;
         let Credentials { ca, tokens, auth, .. } = credentials;
         let saved = self.backup.contents.head.revision;
         let config = RestoreConfig {
             bump_revision: raised.map_or(0, |raised| raised.0.abs_diff(saved.0)),
-            mark_compacted: raised.is_some() && !self.options.keep_history,
+            mark_compacted: raised.is_some() && !self.keep_history,
             revision_in_id: raised,
             ca: ca.as_ref(),
             inherited: Some(&tokens.kept),
@@ -257,22 +236,31 @@ impl<'a> RestoreAttempt<'a> {
             Ok(())
         })?;
         self.replacement = Some(replacement);
-
-        // The server runs no service from an unreadable file, so all need to be added again.
-        let services = saved_instance_ids(dir).unwrap_or_default();
-        Ok(NewData { board_name: options.name, keys, services })
+        Ok((options.name, keys))
     }
 }
 
 /// A board that runs with the restored data.
 pub struct RestoredBoard<'a> {
     pub outcome: RestoreOutcome<'a>,
-    pub keys: u64,
-    /// Other boards must be restored from the same snapshot before the cluster can serve.
-    pub awaits_quorum: bool,
+    pub report: RestoreSummary,
     /// The backup has tokens that were left out only because the operator made no choice.
     pub has_unchosen_tokens: bool,
     pub warnings: Vec<Warning>,
+}
+
+/// The result of the command. `old_data` and `board` are set once there can be no rollback.
+#[derive(Serialize)]
+pub struct RestoreSummary {
+    pub keys: u64,
+    pub revision: i64,
+    /// Other boards must be restored from the same snapshot before the cluster can serve.
+    pub awaits_quorum: bool,
+    /// The directory to which the board's previous data was moved.
+    pub old_data: Option<String>,
+    /// What the board got from a full backup.
+    pub board: Option<PartReport>,
+    #[serde(flatten)]
     pub survey: SurveyReport,
 }
 

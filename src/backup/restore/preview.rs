@@ -35,7 +35,7 @@ pub struct Preview {
 
 impl RestoreAttempt<'_> {
     pub fn preview(&self, choice: Option<String>) -> CliResult<Preview> {
-        let RestoreAttempt { options, settings, backup, saved_ca, .. } = self;
+        let RestoreAttempt { settings, backup, saved_ca, .. } = self;
         let plan = self.installation.as_ref().map(|installation| &installation.plan);
         let dir = &settings.data_dir;
         let name = match (plan, data_dir::inspect(dir, BoardName::read)) {
@@ -56,12 +56,12 @@ impl RestoreAttempt<'_> {
         let choice = choice.unwrap_or_else(|| "all".to_owned());
         let keeps_certificate = keeps_ca || settings.clients.client_tls.is_some();
         let tokens = choose_tokens(backup, newest, Some(choice), keeps_certificate, |_| None)?;
-        let auth = choose_auth(&backup.cluster.auth, newest.filter(|_| !options.auth_from_backup));
+        let auth = choose_auth(&backup.cluster.auth, newest.filter(|_| !self.auth_from_backup));
 
         let board = plan.map(PartPlan::report);
         let mut warnings = board.as_ref().map(|board| board.warnings.clone()).unwrap_or_default();
         warnings.extend(tokens.warning);
-        revision::for_restore(settings, backup, &survey, options, &mut warnings);
+        revision::for_restore(self, &survey, &mut warnings);
         survey.report.silent_boards.remove(&name);
 
         let boards = &backup.cluster.boards;

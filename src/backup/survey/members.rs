@@ -44,24 +44,26 @@ pub struct MemberResponses {
 
 /// Asks the members in `backup` and in `own`, which is this board's data of that cluster. Then asks
 /// the members that those know, which may have joined or moved since.
-pub async fn ask(
-    clients: &[CredentialsClient],
+pub(crate) fn ask(
+    settings: &Settings,
+    ca: Option<&CaBackup>,
     backup: &ClusterSummary,
     own: Option<&Predecessor>,
 ) -> MemberResponses {
+    let clients = &clients(settings, ca);
     let mut responses = MemberResponses::default();
 
     let listed = responses.unasked(own.iter().map(|own| &own.cluster).chain([backup]));
-    responses.ask_all(clients, listed, own).await;
+    responses.ask_all(clients, listed, own);
 
     let learned = responses.unasked(responses.received.iter().map(|data| &data.store.cluster));
-    responses.ask_all(clients, learned, own).await;
+    responses.ask_all(clients, learned, own);
     responses
 }
 
 /// Returns a client for each way in which this board can authenticate. Keys that cannot be loaded
 /// are skipped, because damaged files are a common reason to restore.
-pub fn clients(settings: &Settings, ca: Option<&CaBackup>) -> Vec<CredentialsClient> {
+fn clients(settings: &Settings, ca: Option<&CaBackup>) -> Vec<CredentialsClient> {
     let own = data_dir::keys(&settings.data_dir);
     let saved = ca.and_then(|ca| ca.temporary_identity().ok());
 
@@ -97,13 +99,14 @@ impl MemberResponses {
         unasked
     }
 
-    async fn ask_all(
+    fn ask_all(
         &mut self,
         clients: &[CredentialsClient],
         members: Vec<KnownMember>,
         own: Option<&Predecessor>,
     ) {
-        let results = join_all(members.iter().map(|member| ask_member(clients, &member.row))).await;
+        let requests = members.iter().map(|member| ask_member(clients, &member.row));
+        let results = async_io::block_on(join_all(requests));
         for (asked, result) in iter::zip(members, results) {
             match result {
                 Ok(response) => {

@@ -10,7 +10,6 @@ pub mod running;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use async_io::block_on;
 use serde::Serialize;
 use solder_base::types::{NodeId, Revision};
 use solder_cluster::board;
@@ -116,8 +115,7 @@ fn ask_related_members(
     own: Option<&Predecessor>,
     ca: Option<&CaBackup>,
 ) -> MemberResponses {
-    let clients = members::clients(settings, ca);
-    let mut responses = block_on(members::ask(&clients, &backup.cluster, own));
+    let mut responses = members::ask(settings, ca, &backup.cluster, own);
     responses.received.retain(|data| relation(&data.store, backup) != BackupRelation::Unrelated);
 
     // Static members must start with equal stores, so the boards that are already restored must

@@ -268,7 +268,10 @@ impl Mirror<'_> {
     }
 
     fn report(&self, event: MirrorEvent, route: &Route, revision: i64) {
-        if let Err(error) = (self.on_report)(&MirrorReport::new(event, route, revision)) {
+        let Route { source, target, prefix, .. } = route;
+        let report =
+            MirrorReport { event, source: &source.name, target: &target.name, revision, prefix };
+        if let Err(error) = (self.on_report)(&report) {
             error.print();
         }
     }

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 
-use super::route::Route;
 use super::writer::Counts;
 
 #[derive(Serialize)]
@@ -32,11 +31,4 @@ pub enum MirrorEvent {
         /// False if the source has changed since the revision.
         current: bool,
     },
-}
-
-impl<'a> MirrorReport<'a> {
-    pub(super) fn new(event: MirrorEvent, route: &'a Route, revision: i64) -> MirrorReport<'a> {
-        let Route { source, target, prefix, .. } = route;
-        MirrorReport { event, source: &source.name, target: &target.name, revision, prefix }
-    }
 }

@@ -15,8 +15,22 @@ pub(crate) struct RenderArgs {
     template: PathBuf,
     /// The file to write. A symbolic link is followed. With '-', print the output once and exit.
     file: PathBuf,
-    #[command(flatten)]
-    commands: ReloadArgs,
+    /// Validate the new file with this shell command. If the command contains {}, Solder replaces
+    /// {} with the new file's path, and runs the command before replacing the old file.
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// Run this shell command to make the program read the new file. If the command starts a
+    /// daemon, redirect the daemon's output, because writes to that output fail once the command
+    /// has exited. The command cannot run 'solder render' for a file in the same directory.
+    #[arg(long, value_name = "COMMAND")]
+    reload: Option<String>,
+    /// Minimum time between two reloads. The default stays within systemd's limit of five starts in
+    /// ten seconds.
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::duration)]
+    min_interval: Duration,
+    /// Kill a check or reload that takes longer than this.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::nonzero_duration)]
+    time_limit: Duration,
     /// Reject line breaks in a stored value even if the value is alone on its line, unless it has a
     /// filter such as `raw`.
     #[arg(long)]
@@ -36,28 +50,8 @@ pub(crate) struct RenderArgs {
     splay: Option<Duration>,
 }
 
-#[derive(Args)]
-struct ReloadArgs {
-    /// Validate the new file with this shell command. If the command contains {}, Solder replaces
-    /// {} with the new file's path, and runs the command before replacing the old file.
-    #[arg(long, value_name = "COMMAND")]
-    check: Option<String>,
-    /// Run this shell command to make the program read the new file. If the command starts a
-    /// daemon, redirect the daemon's output, because writes to that output fail once the command
-    /// has exited. The command cannot run 'solder render' for a file in the same directory.
-    #[arg(long, value_name = "COMMAND")]
-    reload: Option<String>,
-    /// Minimum time between two reloads. The default stays within systemd's limit of five starts in
-    /// ten seconds.
-    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::duration)]
-    min_interval: Duration,
-    /// Kill a check or reload that takes longer than this.
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::nonzero_duration)]
-    time_limit: Duration,
-}
-
 pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
-    let RenderArgs { template, file, commands, strict, in_place, once, splay } = args;
+    let RenderArgs { template, file, strict, in_place, once, splay, .. } = args;
     let template = Template { path: template, is_strict: strict, client: &session.client };
 
     if file == Path::new("-") || file == Path::new("/dev/stdout") {
@@ -71,7 +65,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
         ));
     }
 
-    let ReloadArgs { check, reload, min_interval, time_limit } = commands;
+    let RenderArgs { check, reload, min_interval, time_limit, .. } = args;
     let commands = ReloadCommands { check, reload, min_interval, time_limit };
     let target = OutputFile::new(file, commands, in_place);
     if once {

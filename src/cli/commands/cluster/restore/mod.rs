@@ -6,16 +6,14 @@ mod preview;
 pub(crate) mod recover;
 mod tokens;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use serde::Serialize;
-use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport};
+use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan};
 use solder_backup::data_dir::Replacement;
 use solder_backup::file::Backup;
-use solder_backup::restore::{RestoreAttempt, RestoreOptions, RestoredBoard};
+use solder_backup::restore::{RestoreAttempt, RestoreSummary, RestoredBoard};
 use solder_backup::service::{require_root, roll_back};
-use solder_backup::survey::SurveyReport;
 use solder_backup::survey::running::RunningCluster;
 use solder_backup::{ca_copy, revision};
 use solder_cluster::remedy::Remedy;
@@ -107,12 +105,10 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     let plan =
         part.as_ref().map(|part| PartPlan::new(part, &backup.contents, &board)).transpose()?;
     let attempt = RestoreAttempt {
-        options: RestoreOptions {
-            auth_from_backup: args.auth_from_backup,
-            keep_history: args.keep_history,
-            bump_revision: args.bump_revision,
-            prompt: tokens::prompt_for_tokens,
-        },
+        auth_from_backup: args.auth_from_backup,
+        keep_history: args.keep_history,
+        bump_revision: args.bump_revision,
+        prompt: tokens::prompt_for_tokens,
         unit: &unit,
         settings: settings.clone(),
         backup: &backup,
@@ -211,34 +207,23 @@ fn run_or_roll_back(
     let mut signals = child::stop_signals()?;
     let result = attempt.run(choice, &mut signals);
     let RestoreAttempt { unit, settings, installation, replacement, .. } = attempt;
-    let restored = match result {
+    let mut restored = match result {
         Ok(restored) => restored,
         Err(error) => {
             return Err(roll_back(unit, replacement, installation, error, "restored"));
         }
     };
 
-    let board = installation.map(|installation| installation.finish(&settings.data_dir));
-    let old = replacement.and_then(Replacement::commit);
-    print_result(&restored, old.as_deref(), board, printer)
+    let report = &mut restored.report;
+    report.board = installation.map(|installation| installation.finish(&settings.data_dir));
+    report.old_data =
+        replacement.and_then(Replacement::commit).map(|old| old.display().to_string());
+    print_result(&restored, printer)
 }
 
-#[derive(Serialize)]
-struct RestoreReport {
-    keys: u64,
-    revision: i64,
-    awaits_quorum: bool,
-    /// The directory to which the board's previous data was moved.
-    old_data: Option<String>,
-    /// What the board got from a full backup.
-    board: Option<PartReport>,
-    #[serde(flatten)]
-    survey: SurveyReport,
-}
-
-impl Report for RestoreReport {
+impl Report for RestoreSummary {
     fn write_text(&self, output: &mut Output, _: Format) {
-        let RestoreReport { keys, revision, .. } = self;
+        let RestoreSummary { keys, revision, .. } = self;
         let noun = if *keys == 1 { "key" } else { "keys" };
         output.line(format_args!("restored: {keys} {noun}, as of revision {revision}"));
         if let Some(board) = &self.board {
@@ -247,23 +232,11 @@ impl Report for RestoreReport {
     }
 }
 
-fn print_result(
-    restored: &RestoredBoard<'_>,
-    old_data: Option<&Path>,
-    board: Option<PartReport>,
-    printer: Printer,
-) -> CliResult {
-    let report = RestoreReport {
-        keys: restored.keys,
-        revision: restored.outcome.backup.contents.head.revision.0,
-        awaits_quorum: restored.awaits_quorum,
-        old_data: old_data.map(|path| path.display().to_string()),
-        survey: restored.survey.clone(),
-        board,
-    };
-    printer.print_change(&report, true)?;
-    if let Some(old_data) = old_data {
-        errln!("The old data is in {}. Delete it when you no longer need it", old_data.display());
+fn print_result(restored: &RestoredBoard<'_>, printer: Printer) -> CliResult {
+    let report = &restored.report;
+    printer.print_change(report, true)?;
+    if let Some(old_data) = &report.old_data {
+        errln!("The old data is in {old_data}. Delete it when you no longer need it");
     }
 
     if restored.outcome.replaced.is_none() && !restored.outcome.auth.is_enabled {
@@ -273,7 +246,7 @@ fn print_result(
              again"
         );
     }
-    board_report::warn_of_revocations(&restored.survey);
+    board_report::warn_of_revocations(&report.survey);
     board_report::warn(&restored.warnings);
     if let Some(board) = &report.board {
         board_report::warn(&board.warnings);
@@ -283,7 +256,7 @@ fn print_result(
     if restored.has_unchosen_tokens {
         errln!("To keep access tokens from the backup, restore again with `--accesses NAMES`");
     }
-    if restored.awaits_quorum {
+    if report.awaits_quorum {
         errln!(
             "The cluster starts when a majority of the boards in --initial-cluster has been \
              restored"

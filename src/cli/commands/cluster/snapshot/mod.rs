@@ -16,10 +16,10 @@ use serde::Serialize;
 use solder_backup::board_part::BoardPart;
 use solder_backup::ca_copy;
 use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck, has_hash};
-use solder_backup::file::{Backup, reject_directory};
+use solder_backup::file::{Backup, read_cluster, reject_directory};
 use solder_backup::restore::{RestoreOutcome, offline};
 use solder_base::system::Owner;
-use solder_base::types::{ClusterId, hex};
+use solder_base::types::hex;
 use solder_cluster::startup;
 use solder_config::{ConfigError, ConflictError, Settings, member_options};
 use solder_raft_store::snapshot::{self, SnapshotError};
@@ -158,7 +158,7 @@ fn status(file: &Path, session: &Session) -> CliResult {
                     let with = if record.has_ca() { "with" } else { "without" };
                     errln!("This is a full backup of {}, {with} the CA key", record.name);
                 }
-                None => print_ca_status(file, summary.cluster),
+                None => print_ca_status(file),
             }
             Ok(())
         }
@@ -256,15 +256,13 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
 }
 
 /// Prints the CA as part of a snapshot's status.
-fn print_ca_status(snapshot: &Path, cluster: ClusterId) {
+fn print_ca_status(snapshot: &Path) {
     let path = ca_copy::path(snapshot);
     if !path.exists() {
         return;
     }
 
-    match ca_copy::read_cluster(snapshot, cluster)
-        .and_then(|cluster| ca_copy::load(snapshot, &cluster))
-    {
+    match read_cluster(snapshot).and_then(|cluster| ca_copy::load(snapshot, &cluster)) {
         Ok(copy) => errln!(
             "{} contains the CA of the snapshot's cluster: SHA-256 {}",
             path.display(),
