@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use serde_json::json;
 use solder_base::logging::{hide_secrets, with_member_names};
-use solder_base::types::{AuthError, append_reason};
+use solder_base::types::{AuthError, Error, append_reason};
 use solder_client::client::{ClientError, ErrorKind};
 
 use super::store::DEADLINE_EXCEEDED;
@@ -168,7 +168,11 @@ impl CliError {
 
     /// Appends a diagnosis or advice, without repeating text that the message already has.
     pub fn with_explanation(self, explanation: &str) -> CliError {
-        self.map_message(|message| append_reason(message, explanation))
+        // The text of `NotReady` is fixed for clients. It fits only one of that error's causes.
+        let not_ready = Error::NotReady.to_string();
+        self.map_message(|message| {
+            append_reason(&message.replace(&not_ready, "etcdserver: not capable"), explanation)
+        })
     }
 
     pub fn cause(&self) -> Option<&ClientError> {
@@ -294,8 +298,6 @@ pub fn needs_diagnosis(error: &ClientError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use solder_base::types::Error;
-
     use super::*;
 
     fn unavailable(message: impl ToString) -> CliError {

@@ -66,6 +66,10 @@ pub(super) async fn begin(
 ) -> (RenamePlan, KeyMigration) {
     let (rows, startup_revision) = match read_keys(cluster, devices).await {
         Ok(keys) => keys,
+        Err(Error::NotReady) => {
+            log::info!("the store serves no keys yet, so outputs use this board's files");
+            (Vec::new(), UNREAD)
+        }
         Err(error) => {
             log::info!("cannot read the device keys yet: {error}. Outputs use this board's files");
             (Vec::new(), UNREAD)

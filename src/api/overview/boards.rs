@@ -111,7 +111,10 @@ impl BoardFacts<'_> {
     }
 
     /// Explains a failed poll, unless a condition from `board_conditions` already does.
-    fn poll_failure(&self) -> Option<String> {
+    fn poll_failure(&self, api: &Api) -> Option<String> {
+        if api.member.health().has_storage_failed() && self.info.id != api.member.id() {
+            return Some(format!("{} cannot contact it without storage", api.member.name()));
+        }
         if self.is_offline() {
             return None;
         }
@@ -320,7 +323,7 @@ fn board_status(
         peer_urls: board.info.peer_urls.clone(),
         client_urls: board.info.client_urls.clone(),
         details: board.report().map(|report| report.details.clone()).unwrap_or_default(),
-        poll_failure: board.poll_failure(),
+        poll_failure: board.poll_failure(api),
         offline_reason,
         conditions,
         notes,

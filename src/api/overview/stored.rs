@@ -66,15 +66,22 @@ pub(super) fn missing_parts(api: &Api, error: &Error) -> ClusterStatus {
 }
 
 fn incomplete(api: &Api, missing: &str, error: &Error) -> Condition {
+    let is_damaged = api.member.health().is_repairing();
     let details = match error {
+        _ if is_damaged => format!("{missing} are not shown, because the storage is damaged"),
         Error::CatalogTooLarge => {
             format!("{missing} are not shown, because they exceed catalog-bytes-max")
         }
         _ => format!("{missing} are not shown, because the store cannot be read now ({error})"),
     };
-    let condition =
-        STATUS_INCOMPLETE.with(details, "try again, or run `solder status` on another board");
-    condition.about_board(api.member.id(), api.member.name())
+    let fix = if !api.member.membership().is_alone() {
+        "try again, or run `solder status` on another board"
+    } else if is_damaged {
+        "repair the storage first"
+    } else {
+        "try again"
+    };
+    STATUS_INCOMPLETE.with(details, fix).about_board(api.member.id(), api.member.name())
 }
 
 /// Lists the instances whose keys begin with one of the `prefixes`.

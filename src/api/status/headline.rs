@@ -85,6 +85,9 @@ impl<'a> Voters<'a> {
 fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -> Tolerance {
     let total = boards.len();
     if total == 1 {
+        if boards[0].is_stale {
+            return Tolerance::Blocked(format!("{verdict}: 1 board, which cannot store changes"));
+        }
         let text = "1 board, no other board has a copy of its data. Add one with `solder invite`";
         return Tolerance::Writable(text.to_owned());
     }
@@ -101,9 +104,13 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
     }
 
     if current.len() < quorum {
+        let who = match current.len() {
+            0 if voter_count == 1 => "the only voter cannot".to_owned(),
+            0 => "no voter can".to_owned(),
+            count => format!("only {count} of {voter_count} voters can"),
+        };
         return Tolerance::Blocked(format!(
-            "{total} boards: only {} of {voter_count} voters can store changes. Writes are blocked",
-            current.len()
+            "{total} boards: {who} store changes. Writes are blocked"
         ));
     }
 

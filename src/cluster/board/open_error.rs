@@ -125,17 +125,39 @@ impl OpenError {
 
 /// The commands that save the most data from a damaged directory if no other board has a copy.
 pub(crate) fn salvage_advice(data_dir: &Path) -> String {
-    // Without the CA and the tokens, every client would be locked out after the restore.
-    let has_ca = data_dir.join("tls").join(KeyFile::CaKey.name()).exists();
-    let (saves_ca, keeps_tokens) =
-        if has_ca { (" --with-authority", " --accesses all") } else { ("", "") };
+    let (save, restore) = salvage_steps(data_dir);
+    format!("{save}. Once it has saved the file, {restore}")
+}
+
+/// Like [`salvage_advice`], for an SD card that accepts no writes.
+pub(crate) fn new_card_advice(data_dir: &Path) -> String {
+    let (save, restore) = salvage_steps(data_dir);
     format!(
-        "run `sudo systemctl stop solder` and `sudo solder snapshot salvage salvaged.snap \
-         --data-dir {}{saves_ca}`. If it lists lost data, add --give-up, or restore a backup \
-         instead. Once it has saved the file, run `sudo solder restore \
-         salvaged.snap{keeps_tokens}` (without the service, `solder snapshot restore`)",
+        "change to a directory on another disk, and {save}. Copy the saved files, the config \
+         files and {} to the new card. There, {restore}",
         data_dir.display()
     )
+}
+
+/// Returns how to save the data, and how to restore it.
+fn salvage_steps(data_dir: &Path) -> (String, String) {
+    // Without the CA and the tokens, every client would be locked out after the restore.
+    let has_ca = data_dir.join("tls").join(KeyFile::CaKey.name()).exists();
+    let (with_ca, keeps_tokens) =
+        if has_ca { (" --with-authority", " --accesses all") } else { ("", "") };
+    let dir = data_dir.display();
+
+    let save = format!(
+        "run `sudo systemctl stop solder` and `sudo solder snapshot salvage salvaged.snap \
+         --data-dir {dir}{with_ca}`. If it lists lost data, add --give-up, or restore a backup \
+         instead"
+    );
+    let restore = format!(
+        "run `sudo solder restore salvaged.snap{keeps_tokens}`. Without the service, move the \
+         data directory to a backup, run `solder snapshot restore salvaged.snap --data-dir \
+         {dir}{with_ca}` with this board's --name, and copy `past/` and any `services.toml` back"
+    );
+    (save, restore)
 }
 
 pub(super) fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {

@@ -3,6 +3,8 @@
 //! No text blames a board, because Solder cannot tell which is wrong. All boards rank the copies
 //! by the same numbers, so they give the same advice.
 
+use std::collections::BTreeSet;
+
 use solder_base::input::natural_order;
 use solder_base::types::NodeId;
 use solder_client::rpc::Condition;
@@ -52,12 +54,8 @@ fn describe_histories(engine: &Engine) -> Option<String> {
 
     let own = engine.display_name(engine.id());
     let peer = engine.display_name(conflict.peer);
-    let only_own = conflict.own_last.index.0.saturating_sub(conflict.shared.0);
-    let only_peer = conflict.peer_last.index.0.saturating_sub(conflict.shared.0);
     Some(format!(
-        "{own} and {peer} have different writes, because a board has lost the end of its WAL. \
-         After entry {}, {own} has {only_own} more and {peer} has {only_peer} more",
-        conflict.shared
+        "{own} and {peer} have different writes, because a board has lost the end of its WAL"
     ))
 }
 
@@ -99,32 +97,47 @@ fn advice(engine: &Engine) -> String {
         ""
     };
 
-    let best = engine.display_name(member_with_most_data(engine));
+    let unheard = unheard_members(engine);
+    let (choice, best) = if unheard.is_empty() {
+        let best = engine.display_name(member_with_most_data(engine));
+        ("keep the copy with the most writes".to_owned(), best)
+    } else {
+        let choice = format!(
+            "wait until `solder status` names the board to keep, which needs the revision of {}. \
+             If it names none, run `solder endpoint status -w json` on each board, and choose the \
+             board with the highest revision",
+            list(unheard.into_iter().map(|id| engine.display_name(id)))
+        );
+        (choice, "that board".to_owned())
+    };
+
     format!(
-        "{first_step}keep the copy with the most writes: stop Solder on all boards except {best}, \
-         and {}. Then, for each other board, move its data directory to a backup, and {}",
+        "{first_step}{choice}: stop Solder on all boards except {best}, and {}. Then, for each \
+         other board, move its data directory to a backup, and {}",
         remedy::choose(Card::Member, None, Responders::Survivor(&best)),
         engine.rejoin_advice()
     )
 }
 
-/// Revisions count only the entries that have changed keys, so they are the better measure. The
-/// lengths of the logs stand in while a revision is unknown. The higher ID wins a tie.
+/// The members that may have the most data, but have not reported their revision. A member that
+/// runs version 0.4 never does.
+fn unheard_members(engine: &Engine) -> BTreeSet<NodeId> {
+    let connected = engine.peer_links().into_iter().filter(|link| link.disconnected_for.is_none());
+    let mut unheard: BTreeSet<_> =
+        connected.map(|link| link.id).filter(|id| engine.is_voter(*id)).collect();
+    unheard.extend(engine.raft().history_conflicts().map(|conflict| conflict.peer));
+    unheard.extend(engine.comparison().dissenters());
+
+    for (id, _) in engine.recoverable_revisions() {
+        unheard.remove(&id);
+    }
+    unheard
+}
+
+/// The length of a log is no measure, because elections and restarts add entries too. The higher ID
+/// wins a tie.
 fn member_with_most_data(engine: &Engine) -> NodeId {
     let revisions = engine.recoverable_revisions();
-    let node = engine.raft();
-
-    let longest_unheard = node
-        .history_conflicts()
-        .filter(|conflict| revisions.iter().all(|(id, _)| *id != conflict.peer))
-        .map(|conflict| (conflict.peer_last.index, conflict.peer))
-        .max();
-    if let Some((last, peer)) = longest_unheard
-        && (last, peer) > (node.last().index, engine.id())
-    {
-        return peer;
-    }
-
     let best = revisions.into_iter().max_by_key(|&(id, revision)| (revision, id));
     best.map_or(engine.id(), |(id, _)| id)
 }

@@ -7,10 +7,10 @@ use solder_client::rpc::conditions::{CARD_FAILING, STORAGE_DAMAGED, STORAGE_REPA
 use solder_raft_store::autopilot::span;
 
 use super::Health;
-use crate::board::open_error::salvage_advice;
-use crate::board::storage_failure::StorageFailure;
+use crate::board::open_error::{new_card_advice, salvage_advice};
+use crate::board::storage_failure::{FailureKind, StorageFailure};
 use crate::engine::Engine;
-use crate::remedy::{self, Card, Responders};
+use crate::remedy::{self, Card, Remedy, Responders};
 
 /// How often damage is logged again while it lasts.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
@@ -110,7 +110,10 @@ impl Health {
 }
 
 pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
-    if let Some(StorageFailure { problem, fix, .. }) = engine.storage_failure() {
+    if let Some(StorageFailure { kind, problem, mut fix }) = engine.storage_failure() {
+        if kind == FailureKind::Disk {
+            fix += &format!(". {}", keep_data_advice(engine));
+        }
         let details = format!(
             "this board's storage has failed, so it serves no keys and runs only its own devices: \
              {problem}"
@@ -125,6 +128,34 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
     let (state, fix) = explain_repair(engine);
     let details = format!("this board's database is damaged{}. {state}", what.unwrap_or_default());
     Some(STORAGE_DAMAGED.with(details, fix))
+}
+
+/// How the data survives the replacement of this board's SD card.
+fn keep_data_advice(engine: &Engine) -> String {
+    if !engine.has_others() {
+        let salvage = new_card_advice(&engine.options().data_dir);
+        return format!("To keep the data of a single board, first {salvage}");
+    }
+
+    let rejoin = |responders| {
+        remedy::choose(Card::New, None, responders)
+            .with_invitations(engine.member_table().uses_board_keys())
+    };
+    let is_needed_for_quorum = engine.is_voter(engine.id()) && engine.voters().len() <= 2;
+    if is_needed_for_quorum {
+        return format!(
+            "To keep the data, stop Solder here, and {}. Afterwards, {} on the new card",
+            remedy::choose(Card::New, None, Responders::Survivor("another board")),
+            rejoin(Responders::Successor("that board"))
+        );
+    }
+
+    let rejoin = rejoin(Responders::Quorum("another board"));
+    let removal = match rejoin {
+        Remedy::RejoinStatic { .. } => format!("remove the member {}, ", engine.name()),
+        _ => String::new(),
+    };
+    format!("The other boards have the data: {removal}{rejoin} on the new card")
 }
 
 /// Returns the state of the store's repair, and what an operator can do.

@@ -192,6 +192,10 @@ async fn wait_unreachable(engine: &Engine, target: NodeId) -> BoardCallError {
     let started = Instant::now();
     loop {
         Timer::after(CHECK_INTERVAL).await;
+        if engine.has_storage_failed() {
+            let reason = format!("from {}, whose storage has failed", engine.name());
+            return BoardCallError::Unreachable(reason);
+        }
         let Some(link) = engine.peer_links().into_iter().find(|link| link.id == target) else {
             return BoardCallError::UnknownMember;
         };

@@ -161,7 +161,10 @@ fn a_failed_sync_ends_all_writing() {
         assert_eq!(storage.wal_disk.counts().syncs, syncs);
 
         let condition = member.health().damage_condition().unwrap();
-        golden::assert_message("condition", &condition.to_string());
+        golden::assert_message("condition", &condition.details);
+        for step in ["restart solder", "another disk", "snapshot salvage", "`past/`"] {
+            assert!(condition.fix.contains(step), "{condition}");
+        }
     });
 }
 

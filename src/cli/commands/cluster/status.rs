@@ -80,6 +80,7 @@ fn board_row(board: &BoardStatus, shows_version: bool) -> Vec<String> {
         BoardState::Good => "good",
         BoardState::Warning => "needs attention",
         BoardState::Offline => "offline",
+        BoardState::Unknown if board.poll_failure.is_some() => "unknown",
         BoardState::Unknown => "no response yet",
     };
     let wear = match (&board.details.card_lifetime, &board.details.write_rate) {

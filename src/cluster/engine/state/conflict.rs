@@ -119,6 +119,10 @@ impl EngineState {
         self.conflict.revisions.retain(|id, _| !removed.contains(id));
 
         if node.has_history_conflict() || self.verdict() != Verdict::Trusted {
+            if self.conflict.disputed_since.is_none() {
+                // A member may have lost or added writes since its last report.
+                self.conflict.revisions.clear();
+            }
             let since = *self.conflict.disputed_since.get_or_insert(now);
             self.conflict.is_in_conflict =
                 node.has_history_conflict() || now - since >= DISPUTE_GRACE;

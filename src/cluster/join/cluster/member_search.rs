@@ -8,7 +8,8 @@
 //! - A board that has just joined and knows no other member also connects to the members in the
 //!   response, which may not find this board.
 //! - If a member reports that this board was removed, the board exits.
-//! - If there is still no leader, the board logs a rate-limited warning.
+//! - If there is still no leader, the board logs a rate-limited warning, unless its data is the
+//!   cause.
 
 use std::net::{IpAddr, SocketAddr};
 use std::slice;
@@ -59,13 +60,20 @@ impl LeaderOutage {
 
 impl Joining {
     pub(super) async fn search_and_warn(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
+        if self.engine.has_storage_failed() {
+            return;
+        }
+
         let is_search_due = outage.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL);
         if is_search_due {
             outage.searched_at = Some(Instant::now());
             self.search(network).await;
         }
 
-        if !self.engine.has_leader() {
+        // These problems have their own advice, and this board may have the only copy of a write.
+        let has_data_problem =
+            self.engine.is_in_conflict() || self.health.damage_condition().is_some();
+        if !self.engine.has_leader() && !has_data_problem {
             self.warn_about_outage(network, outage);
         }
     }
@@ -188,8 +196,8 @@ impl Joining {
             candidates.iter().take(LOGGED_URLS_MAX).map(PeerUrl::to_string).collect();
         log::warn!(
             "{problem} for {} s, trying {}. Check that those members are running and reachable. If \
-             this board has been removed, clear its whole data directory and start it with a URL \
-             from `solder invite` on a member",
+             this board has been removed, move its data directory to a backup and start it with a \
+             URL from `solder invite` on a member",
             outage.since.elapsed().as_secs(),
             urls.join(", ")
         );

@@ -173,7 +173,7 @@ impl Joining {
     }
 
     /// Ends the replacement: saves the new name on disk, and publishes it in the member table.
-    /// Warns if `was_free`, because then no member was replaced.
+    /// Adds a notice if `was_free`, because the name may be mistyped.
     async fn take_name(&self, name: &str, was_free: bool) {
         let written = self.engine.update_identity(|identity| {
             identity.name = name.to_owned();
@@ -193,7 +193,10 @@ impl Joining {
                 "no member was called {name}, so --replace had nothing to replace. This board is \
                  now named {name}"
             );
-            self.health.warn(NOT_REPLACED.with(details, ""));
+            log::info!("{details}");
+            let mut notice = NOT_REPLACED.with(details, "");
+            "info".clone_into(&mut notice.severity);
+            self.health.report(notice);
         }
 
         self.engine.publish_name(name.to_owned());

@@ -65,13 +65,14 @@ fn does_not_replace_a_running_or_unknown_member() {
     lan.join(1, &url);
 
     // Older versions of `solder join` match these texts, so they must not change.
-    for (board, flag, details) in [
-        (2, "--replace=n2", "n2 is not replaced: n2 is running"),
-        (3, "--replace=attic", "no member was called attic"),
+    for (board, flag, severity, details) in [
+        (2, "--replace=n2", "warning", "n2 is not replaced: n2 is running"),
+        (3, "--replace=attic", "info", "no member was called attic"),
     ] {
         lan.spawn_with(board, &["--discovery", &url, flag]);
         let condition = lan.server(board).wait_for_condition("not-replaced");
         assert_contains(condition["details"].as_str().unwrap(), details);
+        assert_eq!(condition["severity"], severity);
         lan.wait_until_serving(board);
     }
 

@@ -53,7 +53,10 @@ fn the_advice_for_a_damaged_database_loses_only_the_damaged_key() {
 
     board.systemctl("restart");
     let advice = wait_for_advice(&board);
-    cli.fails("put alarm off");
+    for text in [cli.fails("put alarm off"), cli.run("status").stdout] {
+        assert_contains(&text, "database is damaged");
+        assert!(!text.contains("another") && !text.contains("invite"), "{text}");
+    }
     cli.fails("backup backup.db");
     board.systemctl("stop");
     salvage(&cli, advised_command(&advice, "snapshot salvage"));

@@ -64,6 +64,10 @@ fn break_running_wal(server: &Server) {
     });
 }
 
+fn advice(server: &Server) -> String {
+    server.wait_for_condition(DAMAGED)["fix"].as_str().unwrap().to_owned()
+}
+
 #[track_caller]
 fn assert_only_devices_work(server: &Server, cause: &str) {
     let condition = server.wait_for_condition(DAMAGED);
@@ -223,6 +227,8 @@ fn a_leader_whose_wal_fails_runs_its_devices_but_does_not_count_for_a_quorum() {
     let status = cluster.cli(0).run("status").stdout;
     assert_contains(&status, "the state of the others is unknown");
     assert!(!status.contains("offline"), "{status}");
+    assert_contains(&advice(cluster.server(0)), "solder member add");
+    assert!(!advice(cluster.server(0)).contains("recover"));
 
     cluster.kill(2);
     cluster.cli(1).fails("put key value --command-timeout=1s");
@@ -248,5 +254,9 @@ fn a_learner_keeps_the_data_when_the_disk_of_the_only_voter_fails() {
     break_running_wal(cluster.server(0));
 
     assert_only_devices_work(cluster.server(0), "wal");
+    assert_contains(&advice(cluster.server(0)), "`sudo solder recover` on another board");
+    let status = cluster.cli(0).run("status").stdout;
+    assert_contains(&status, "the only voter cannot store changes");
+    assert!(!status.contains("not a member") && !status.contains("no response"), "{status}");
     assert_contains(&cluster.cli(learner).ok("get alarm --consistency=s"), "armed");
 }

@@ -52,6 +52,12 @@ fn lose_late_keys(cluster: &mut Cluster, member: usize) {
 #[track_caller]
 fn assert_advice_keeps_late_keys(cluster: &mut Cluster, intact: usize) {
     wait_for_advice(cluster, &[intact]);
+    for member in cluster.all() {
+        let log = cluster.server(member).log();
+        for stale in cluster.all_but(intact) {
+            assert!(!log.contains(&format!("all boards except m{stale}")), "{log}");
+        }
+    }
     assert_eq!(read_local(cluster.address(intact), "late/").unwrap().len(), LATE_WRITES);
 
     let rejoined = follow_advice(cluster, intact);
