@@ -69,7 +69,10 @@ pub enum Failure {
     Retrying { error: EffectError, safe_level: Level },
     #[error("its interlock keeps it off, because {other} could not be switched off: {error}")]
     Interlocked { other: String, error: EffectError },
-    #[error("it is {state}, but that was not saved and may be lost in a power cut")]
+    #[error(
+        "it may not stay {state}. The command was applied but not saved, so a power cut, a reboot \
+         or a restart without systemd may undo it"
+    )]
     NotSaved { state: String },
     /// A board that does not answer commands has reported an unexpected state.
     #[error("it is {state}, because something else has switched it")]

@@ -48,7 +48,7 @@ use super::restart_counts;
 use super::restore::{self, Restored};
 use super::rule_copy::{RuleCopy, edits_rules};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
-use super::state_files::StateFiles;
+use super::state_files::{RestoredOutputs, StateFiles};
 use super::sync::{self, KeySnapshot};
 
 /// The state keys of a device expire this long after its board goes offline.
@@ -169,7 +169,8 @@ impl DeviceAgent {
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
         history.rename(&plan.names).await;
 
-        let files = StateFiles::new(&data_dir, &cluster.id().to_string());
+        let mut files = StateFiles::new(&data_dir, &cluster.id().to_string());
+        files.lacks_store = cluster.has_storage_failed();
         let guard_file = GuardFile::new(&data_dir, &settings);
         let read_files = {
             let files = files.clone();
@@ -192,17 +193,14 @@ impl DeviceAgent {
             rows = rules.rows(cluster.incarnation(), guard_file.lines());
             restore::assume_earlier_runs(&mut outputs.newest, &settings, cluster.incarnation());
         }
+        if outputs.lacked_store {
+            let board = cluster.name();
+            restore::outrank_disk(&mut outputs.newest, &settings, &board, &rows, guards.as_ref());
+        }
 
         let lines = OpenLines::new(&settings.chips);
-        let config = controller_config(
-            &cluster,
-            &settings,
-            &lines,
-            sensors,
-            guards,
-            outputs.left_on,
-            restarts,
-        );
+        let config =
+            controller_config(&cluster, &settings, &lines, sensors, guards, &outputs, restarts);
 
         DeviceAgent {
             started: Instant::now(),
@@ -238,6 +236,7 @@ impl DeviceAgent {
         self.read_clock();
         self.read_alarm();
         self.controller.set_disk_hung(self.cluster.is_disk_hung());
+        self.controller.set_history_conflict(self.now(), self.cluster.has_history_conflict());
         self.controller.set_grace_periods(report_checks::grace_periods(&self.cluster));
         self.cluster.set_prompt_checks(self.controller.has_timed_failsafe());
 
@@ -491,9 +490,11 @@ impl DeviceAgent {
 
     /// Waits for the next event, and returns its handler.
     async fn next_event(&mut self, inbox: &AgentInbox) -> AgentRequest {
-        // Timers and alarms only wake the loop, which checks both after every event.
+        // Timers, alarms and conflicts only wake the loop, which checks them after every event.
         let timer = handle_with(sleep_until(self.next_wakeup()), |_, _, ()| ());
         let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
+        let conflict = self.cluster.history_conflict_changed(self.cluster.has_history_conflict());
+        let conflict = handle_with(conflict, |_, _, ()| ());
 
         // Completes when the quorum is gained or lost, that is, when it differs from `has_quorum`.
         let quorum = handle_with(self.cluster.wait_current(!self.has_quorum), |agent, now, ()| {
@@ -503,7 +504,7 @@ impl DeviceAgent {
         let changed = handle_with(next_key_changes(&mut self.keys.watch), Self::keys_changed);
         // The quorum is checked first, because it determines whether key changes count as late:
         // commands and presses that arrive after an outage may be too old to act on.
-        let from_cluster = or(or(quorum, alarm), or(synced, changed));
+        let from_cluster = or(or(quorum, or(alarm, conflict)), or(synced, changed));
 
         let job = first_finished(&mut self.jobs);
         let request = inbox.next_request();
@@ -735,7 +736,7 @@ fn controller_config(
     lines: &OpenLines,
     sensors: Vec<String>,
     guards: Option<Guards>,
-    left_on: BTreeSet<String>,
+    outputs: &RestoredOutputs,
     restarts: Restarts,
 ) -> Config {
     let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
@@ -761,7 +762,8 @@ fn controller_config(
         lease_ttl: scaled_timeout(LEASE_TTL),
         grace: report_checks::grace_periods(cluster),
         guards,
-        left_on,
+        left_on: outputs.left_on.clone(),
+        is_durable_file_lost: outputs.is_durable_lost,
         restarts,
         bugs: Bugs::default(),
     }

@@ -6,12 +6,13 @@ use std::path::Path;
 use solder_base::types::scaled_timeout;
 use solder_cluster::board::record::RULES;
 use solder_device_logic::controller::{FIRST_HOLD, Guards, Restarts, SavedOutputs, SavedState};
+use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use super::guard_file::GuardFile;
 use super::rename::RenamePlan;
 use super::restart_counts;
 use super::rule_copy::RuleCopy;
-use super::settings::DeviceSettings;
+use super::settings::{DeviceConfig, DeviceSettings};
 use super::state_files::{RestoredOutputs, StateFiles};
 
 pub(super) struct Restored {
@@ -57,6 +58,31 @@ fn read_restarts(data_dir: &Path, has_rebooted: bool) -> Restarts {
     // If this fails, so does the next write, which the controller handles.
     let counts = restart_counts::read(data_dir).unwrap_or_default();
     Restarts { counts, has_rebooted, first_hold: scaled_timeout(FIRST_HOLD) }
+}
+
+/// What a server has decided without its store is newer than the keys and the guards on its disk,
+/// even if their versions are higher.
+pub(super) fn outrank_disk(
+    outputs: &mut SavedOutputs,
+    settings: &DeviceSettings,
+    board: &str,
+    rows: &[KeyRow],
+    guards: Option<&Guards>,
+) {
+    for (name, saved) in outputs {
+        // A device that is not in the config is a free line.
+        let is_output = settings.devices.get(name).is_none_or(DeviceConfig::is_output);
+        if !is_output || !saved.has_epoch() {
+            continue;
+        }
+
+        let key = DeviceName::new(board, name).key(&KeyPart::Saved);
+        let row = rows.iter().find(|row| row.key == key);
+        let stored: SavedState =
+            row.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default();
+        let guard = guards.and_then(|guards| guards.get(name));
+        saved.outrank(stored.version.max(guard.map_or(0, |guard| guard.version)));
+    }
 }
 
 /// An output without a saved state counts as new, and skips its `rest`. But if the store cannot be

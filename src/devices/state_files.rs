@@ -59,6 +59,9 @@ pub(super) struct LiveFile {
     /// The outputs whose driver had failed when the server stopped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) failed: Vec<String>,
+    /// See `StateFiles::lacks_store`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lacks_store: bool,
     pub(super) outputs: SavedOutputs,
 }
 
@@ -75,10 +78,14 @@ pub(super) struct RestoredOutputs {
     pub(super) newest: SavedOutputs,
     /// The content of `devices.toml`.
     pub(super) durable: SavedOutputs,
+    /// `devices.toml` is damaged or unreadable.
+    pub(super) is_durable_lost: bool,
     /// The outputs whose programs have not confirmed "off".
     pub(super) left_on: BTreeSet<String>,
     /// No server has recorded an output since the machine booted.
     pub(super) has_rebooted: bool,
+    /// The previous server since the boot ran without its store.
+    pub(super) lacked_store: bool,
 }
 
 /// Reads and writes both files. The methods block, unless they are async.
@@ -88,6 +95,8 @@ pub(super) struct StateFiles {
     live_path: PathBuf,
     boot: String,
     member: String,
+    /// The server has started with failed storage, so its versions do not continue the store's.
+    pub(super) lacks_store: bool,
 }
 
 impl StateFiles {
@@ -104,6 +113,7 @@ impl StateFiles {
             live_path: live_dir.join(LIVE_FILE),
             boot: boot_id.trim().to_owned(),
             member: member.to_owned(),
+            lacks_store: false,
         }
     }
 
@@ -113,8 +123,9 @@ impl StateFiles {
 
     /// Reads both files. `renamed` maps the old names of outputs to their current names.
     pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> RestoredOutputs {
-        let DurableFile { outputs: durable } =
-            OUTPUTS.file(&self.data_dir).load_if_intact().unwrap_or_default();
+        let loaded = OUTPUTS.file(&self.data_dir).load::<DurableFile>();
+        let is_durable_lost = loaded.is_err();
+        let durable = loaded.ok().flatten().unwrap_or_default().outputs;
         let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
         let has_rebooted = live.outputs.is_empty();
 
@@ -128,8 +139,10 @@ impl StateFiles {
         RestoredOutputs {
             newest,
             durable,
+            is_durable_lost,
             left_on: Marker::all_left_on(&self.data_dir),
             has_rebooted,
+            lacked_store: live.lacks_store,
         }
     }
 
@@ -202,7 +215,7 @@ impl StateFiles {
         durable: Option<SavedOutputs>,
         left_on: &LeftOnOutputs,
     ) -> Result<(), FileError> {
-        let live = LiveFile { outputs: all, ..self.empty_live() };
+        let live = LiveFile { outputs: all, lacks_store: self.lacks_store, ..self.empty_live() };
         self.write_live(&live, !live.outputs.is_empty());
         self.mark_left_on(left_on);
         self.mark_timed_outputs(&live.outputs);

@@ -240,6 +240,16 @@ impl Cluster {
         self.member.engine.wait_until(|| self.is_current() == wanted).await;
     }
 
+    /// Returns whether another member has different committed entries.
+    pub fn has_history_conflict(&self) -> bool {
+        self.member.engine.raft().has_history_conflict()
+    }
+
+    /// Waits until `has_history_conflict` differs from `known`.
+    pub async fn history_conflict_changed(&self, known: bool) {
+        self.member.engine.wait_until(|| self.has_history_conflict() != known).await;
+    }
+
     /// The most severe alarm that this member has applied.
     pub fn alarm(&self) -> Option<AlarmKind> {
         self.member.engine.worst_alarm()

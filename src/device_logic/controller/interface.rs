@@ -31,6 +31,9 @@ pub struct Config {
     pub guards: Option<Guards>,
     /// The outputs whose programs had not confirmed "off" when the previous process ended.
     pub left_on: BTreeSet<String>,
+    /// The state file that survives a power cut is damaged. It may have had commands that the
+    /// cluster lacks.
+    pub is_durable_file_lost: bool,
     pub restarts: Restarts,
     pub bugs: Bugs,
 }

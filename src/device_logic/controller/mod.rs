@@ -125,7 +125,7 @@ impl Controller {
             readings: Readings::new(config.bugs),
             freshness: Freshness::new(config.grace, config.lease_ttl, config.bugs),
             publisher: ReportPublisher::new(&config),
-            state_files: StateFiles::new(stamp.clone(), durable),
+            state_files: StateFiles::new(stamp.clone(), durable, config.is_durable_file_lost),
             guards: GuardFile::new(&config, stamp.clone()),
             restart_record: RestartRecord::new(&config.restarts),
             retired: RetiredDevices::default(),

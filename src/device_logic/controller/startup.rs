@@ -46,6 +46,10 @@ impl Controller {
 
     /// Restores one output from its keys and its entry in the state files.
     fn restore_output(&mut self, name: &str, file: Option<SavedState>) {
+        // Until a reboot, the file that is never synced has everything that the lost file had.
+        let is_lost =
+            self.config.is_durable_file_lost && file.is_none() && self.devices.resumes_level(name);
+
         let device = &self.devices[name];
         let stored = device.stored_state(&self.keys);
         if let Some(safe) = device.safe_level_if_inherited(&self.keys, &self.stamp) {
@@ -63,6 +67,9 @@ impl Controller {
                 &self.stamp,
                 self.link.has_synced(),
             );
+            if is_lost {
+                self.devices[name].discard_level(keys, &self.stamp);
+            }
             return;
         }
 
@@ -73,7 +80,11 @@ impl Controller {
         let keys = self.keys.device(name);
         let saved = device.with_pending_command(newest, keys);
         device.restore(saved, keys, &self.stamp);
-        device.skip_startup_run(Duration::ZERO);
+        if is_lost {
+            device.discard_level(keys, &self.stamp);
+        } else {
+            device.skip_startup_run(Duration::ZERO);
+        }
     }
 
     /// Restores an output's guard at startup. `saved` is its newest state apart from the guard.
@@ -132,6 +143,9 @@ impl Controller {
             device.restore(stored, keys, &self.stamp);
         } else if is_untouched && has_new_rules {
             device.restore(own_state, keys, &self.stamp);
+        }
+        if is_new && self.config.is_durable_file_lost {
+            device.discard_level(keys, &self.stamp);
         }
 
         for input in &local_inputs {

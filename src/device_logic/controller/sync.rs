@@ -208,6 +208,11 @@ impl Controller {
         }
     }
 
+    /// Tells the controller whether another board has a different history of writes.
+    pub fn set_history_conflict(&mut self, now: Duration, has_conflict: bool) {
+        self.link.update_conflict(now, has_conflict);
+    }
+
     /// Tells whether `keys_changed` has an effect. It has none between the end of a watch and the
     /// next snapshot.
     pub fn is_watching(&self) -> bool {

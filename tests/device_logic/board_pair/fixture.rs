@@ -158,6 +158,7 @@ impl BoardPair {
             grace: self.grace,
             guards: Some(member.guard_file.clone()),
             left_on: [].into(),
+            is_durable_file_lost: false,
             // `single_board::restart_loops` tests the counts of restarts.
             restarts: Restarts::default(),
             bugs: Bugs::default(),

@@ -128,6 +128,7 @@ impl World {
             grace: GracePeriods { check_interval, ..GRACE },
             guards: Some(board.guard_file.clone()),
             left_on: [].into(),
+            is_durable_file_lost: false,
             // `single_board::restart_loops` tests the counts of restarts.
             restarts: Restarts::default(),
             bugs: self.bugs,

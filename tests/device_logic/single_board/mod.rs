@@ -111,6 +111,7 @@ impl SingleBoard {
             // The guard file, which holds what keeps outputs off, is empty. `None` means damaged.
             guards: Some(Guards::new()),
             left_on: [].into(),
+            is_durable_file_lost: false,
             restarts: Restarts {
                 counts: self.restart_counts.clone(),
                 has_rebooted: self.reboots,

@@ -147,7 +147,8 @@ impl Report for CommandReport<'_> {
             (true, _) => return output.line(result),
             (false, true) => "the cluster has not confirmed it yet",
             (false, false) => {
-                "this board is cut off from the cluster, and will sync when it is back"
+                "this board is cut off from the cluster or cannot use its storage, and will sync \
+                 when it can"
             }
         };
         output.line(format_args!("{result}. Applied locally: {problem}"));

@@ -63,7 +63,7 @@ kinds! {
     REJECTED = "past/rejected", Member, None;
     RESTARTS = "past/*.restarts", Member, None;
 
-    OUTPUTS = "devices.toml", Member, Some("outputs take their state from the cluster");
+    OUTPUTS = "devices.toml", Member, Some("outputs in doubt start at their safe level");
     COMPACTION = "db/compaction.toml", Member, Some("automatic compaction is delayed");
     FORMER_CLUSTER = "db/former-cluster.json", Member, Some("a split may go unnoticed");
     KEY_ORIGIN = "tls/origin.toml", Member, Some("a copied SD card may go unnoticed");

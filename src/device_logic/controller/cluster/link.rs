@@ -20,6 +20,8 @@ pub(crate) struct ClusterLink {
     since: Duration,
     /// The cluster rejects ordinary writes, because of a NOSPACE or CORRUPT alarm.
     has_alarm: bool,
+    /// Since when this board knows that another board has a different history of writes.
+    conflict_since: Option<Duration>,
     sync: SyncState,
     /// The next snapshot may contain changes that are older than [`MAX_EVENT_AGE`].
     is_late: bool,
@@ -54,6 +56,10 @@ impl ClusterLink {
 
     pub(crate) fn has_alarm(&self) -> bool {
         self.has_alarm
+    }
+
+    pub(crate) fn conflict_since(&self) -> Option<Duration> {
+        self.conflict_since
     }
 
     pub(crate) fn has_synced(&self) -> bool {
@@ -103,6 +109,10 @@ impl ClusterLink {
     /// Returns whether this is a change.
     pub(crate) fn update_alarm(&mut self, has_alarm: bool) -> bool {
         mem::replace(&mut self.has_alarm, has_alarm) != has_alarm
+    }
+
+    pub(crate) fn update_conflict(&mut self, now: Duration, has_conflict: bool) {
+        self.conflict_since = has_conflict.then_some(self.conflict_since.unwrap_or(now));
     }
 
     /// Tells whether the quorum has been lost for so long that the watch would deliver old changes.

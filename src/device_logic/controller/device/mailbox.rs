@@ -22,7 +22,8 @@ pub(super) struct Mailbox {
     /// The last revision of `set` or `press` that has a result.
     completed: Revision,
     claim: Option<PendingClaim>,
-    /// A command in the next snapshot may be older than the reload that gave the output its name.
+    /// A command in the next snapshot may be older than the reload that gave the output its name,
+    /// or than a command that was lost with the durable file.
     distrusts_snapshot: bool,
     /// Outcomes that the cluster does not have yet.
     outcomes: BTreeMap<u64, Outcome>,
@@ -140,7 +141,7 @@ impl Device {
     }
 
     /// Tells whether a command in the next snapshot may be meant for an earlier device of this
-    /// name.
+    /// name, or be older than a lost command.
     pub(crate) fn distrusts_snapshot(&self) -> bool {
         self.mailbox.distrusts_snapshot
     }

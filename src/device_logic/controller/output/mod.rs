@@ -151,6 +151,10 @@ impl Output {
         self.limit.exists() || self.manual.lasting_off().is_some()
     }
 
+    pub(crate) fn count_decision(&mut self) {
+        self.decisions += 1;
+    }
+
     /// Tells whether the output still has the state that it started with.
     pub(crate) fn is_untouched(&self) -> bool {
         self.decisions == 0 && !self.has_attempt()
@@ -216,7 +220,7 @@ impl Output {
         self.enforce_limit(inputs, timer);
         self.poll_longest_on(timer);
         self.poll_attempt(timer);
-        self.poll_failsafe(timer, link.has_quorum(), link.since());
+        self.poll_failsafe(timer, link);
         self.poll_rules(inputs, timer);
         self.poll_override(inputs.clock(), timer);
         self.resume_after_limit(timer.now());

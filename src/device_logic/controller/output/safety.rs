@@ -191,17 +191,16 @@ impl Output {
     }
 
     /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`.
-    /// It ends when the quorum has been back for the same time. The quorum was gained or lost at
-    /// `since`.
-    pub(super) fn poll_failsafe(
-        &mut self,
-        timer: &mut Deadlines,
-        has_quorum: bool,
-        since: Duration,
-    ) {
+    /// It ends when the quorum has been back for the same time.
+    ///
+    /// In a history conflict, this board may have lost the command that ended the present level. So
+    /// only a command that is newer than the conflict delays the failsafe.
+    pub(super) fn poll_failsafe(&mut self, timer: &mut Deadlines, link: &ClusterLink) {
         let Some(after) = self.settings.failsafe.and_then(|failsafe| failsafe.after) else {
             return;
         };
+        let has_quorum = link.has_quorum() && link.conflict_since().is_none();
+        let since = link.since();
 
         let is_recovering = has_quorum && self.safety.failsafe == FailsafeState::Active;
         if is_recovering && timer.is_due(since + after) {
@@ -210,7 +209,8 @@ impl Output {
 
         let is_pending = !has_quorum && !self.is_in_failsafe();
         let unattended_since = since.max(self.safety.commanded_at);
-        if is_pending && timer.is_due(unattended_since + after) {
+        let is_in_doubt = link.conflict_since().is_some_and(|at| at >= self.safety.commanded_at);
+        if is_pending && (is_in_doubt || timer.is_due(unattended_since + after)) {
             self.abort_attempt(Failure::Failsafe);
             if !self.settings.catches_up() && self.requested().level.is_on() {
                 self.rules.cancel_takeover(timer.now());

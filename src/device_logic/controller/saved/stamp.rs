@@ -52,3 +52,15 @@ impl Stamp {
         saved.incarnation.clone_from(&self.incarnation);
     }
 }
+
+impl SavedState {
+    /// Tells whether the state descends from a decision that was made before a sync.
+    pub fn has_epoch(&self) -> bool {
+        self.version >> EPOCH_BITS > 0
+    }
+
+    /// Moves the state to a later epoch than its own and that of `version`.
+    pub fn outrank(&mut self, version: u64) {
+        self.version = Stamp::default().next_epoch(self.version.max(version));
+    }
+}

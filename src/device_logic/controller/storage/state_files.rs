@@ -50,6 +50,8 @@ pub(crate) struct StateFiles {
     stamp: Stamp,
     /// What the durable file holds.
     durable: Versions,
+    /// The durable file is damaged. It must be replaced, or each reboot would discard the levels.
+    is_lost: bool,
     /// The counts of counters that are not in the config at present.
     absent_counters: SavedOutputs,
     running: Option<RunningSave>,
@@ -67,8 +69,9 @@ pub(crate) struct StateFiles {
 }
 
 impl StateFiles {
-    pub(crate) fn new(stamp: Stamp, durable: &SavedOutputs) -> StateFiles {
-        StateFiles { stamp, durable: versions(durable), is_dirty: true, ..StateFiles::default() }
+    pub(crate) fn new(stamp: Stamp, durable: &SavedOutputs, is_lost: bool) -> StateFiles {
+        let durable = versions(durable);
+        StateFiles { stamp, durable, is_lost, is_dirty: true, ..StateFiles::default() }
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -240,7 +243,7 @@ impl StateFiles {
         timer: &mut Deadlines,
         spend_budget: impl FnOnce(&mut Deadlines) -> bool,
     ) -> Option<SavedOutputs> {
-        if self.changed_at.is_none() && self.durable.is_empty() {
+        if self.changed_at.is_none() && self.durable.is_empty() && !self.is_lost {
             return None;
         }
 
@@ -253,7 +256,7 @@ impl StateFiles {
             others.all(|(name, _)| devices.get(name).is_some_and(|it| it.outbox().is_held(timer)));
 
         let is_required = std::mem::take(&mut self.is_required);
-        if versions(&unreplicated) == self.durable {
+        if versions(&unreplicated) == self.durable && !self.is_lost {
             self.changed_at = None;
             return None;
         }
@@ -283,11 +286,12 @@ impl StateFiles {
         match result {
             Ok(()) => {
                 self.durable = written;
+                self.is_lost = false;
                 self.failed_at = None;
             }
             Err(error) => {
                 if self.failed_at.is_none() {
-                    log::error!("{error}. Local changes of outputs may be lost in a power cut");
+                    log::error!("{error}. Local changes of outputs may be lost in a restart");
                 }
                 self.failed_at = Some(now);
                 self.changed_at.get_or_insert(now);

@@ -147,6 +147,45 @@ fn a_board_runs_its_devices_on_a_read_only_card_and_restarts_once_it_is_writable
 
 #[test]
 #[ignore = "slow, needs root"]
+fn off_commands_on_a_read_only_card_survive_a_restart_under_systemd() {
+    let mut server = new_board();
+    let disk = insert_card(&mut server);
+    server.start();
+    set_up_devices(&server);
+
+    // After a reboot, the board does not know the versions that the first round has stored.
+    for has_rebooted in [false, true] {
+        server.cli().ok("gpio set m0/lamp on");
+        // The card gets the record of an override that has ended.
+        server.cli().ok("gpio set m0/heater off --keep");
+        server.cli().ok("gpio set m0/heater auto");
+        server.kill();
+        disk.make_read_only();
+        if has_rebooted {
+            fs::remove_file(server.path("run/solder/devices.live")).unwrap();
+        }
+
+        set_temperature(&server, COLD);
+        server.spawn();
+        server.wait_for_condition(DAMAGED);
+        server.cli().wait_for("gpio get m0/heater", |stdout| stdout.trim() == "on");
+        for command in ["gpio set m0/lamp off", "gpio set m0/heater off --keep"] {
+            assert_contains(&server.cli().fails(command), "a restart without systemd may undo it");
+        }
+        server.terminate();
+        let before = ["lamp", "heater"].map(|output| switches(&server, output));
+
+        disk.make_writable();
+        server.start();
+        server.cli().wait_for("gpio set m0/pump off", |stdout| stdout == "m0/pump is off\n");
+        server.cli().wait_for("gpio get m0/temp", |stdout| stdout.contains(COLD));
+        let after = ["lamp", "heater"].map(|output| switches(&server, output));
+        assert_eq!(after, before, "rebooted: {has_rebooted}");
+    }
+}
+
+#[test]
+#[ignore = "slow, needs root"]
 fn a_read_only_card_does_not_hide_a_restart_loop() {
     let mut server = new_board();
     let disk = insert_card(&mut server);

@@ -6,10 +6,11 @@ use std::fs;
 use test_support::{Cluster, require, wait};
 
 use super::card::{self, BLOCK_BYTES};
+use super::devices::wait_for_heater;
 use super::fixture::{card_of, read_local};
 use crate::cluster::helpers::conflicts::{follow_advice, wait_for_advice};
 use crate::cluster::helpers::{local_value, wait_for_local_value};
-use crate::devices::fixture::{install_recording_relay, recorded_levels, set_config};
+use crate::devices::fixture::{cut_power, install_recording_relay, recorded_levels, set_config};
 
 const VOTER: usize = 0;
 const LEARNER: usize = 1;
@@ -19,6 +20,8 @@ const FIRST_LATE_KEY: &str = "late/0";
 
 const PUMP: &str =
     "devices.pump = { command = '$DIR/relay pump', failsafe = 'off', failsafe-after = '3s' }";
+const HEATER: &str =
+    "devices.heater = { command = '$DIR/relay heater', failsafe = 'off', failsafe-after = '1h' }";
 
 fn start_two_boards() -> Cluster {
     require::solder();
@@ -82,6 +85,33 @@ fn learner_keeps_the_writes_that_the_only_voter_has_lost_and_stops_its_pump() {
         recorded_levels(cluster.server(LEARNER), "pump").pop().as_deref() == Some("off")
     });
     assert_advice_keeps_late_keys(&mut cluster, LEARNER);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_voter_that_has_lost_an_off_command_does_not_delay_its_failsafe() {
+    let mut cluster = start_two_boards();
+    cluster.stop(VOTER);
+    install_recording_relay(cluster.server(VOTER));
+    set_config(cluster.server_mut(VOTER), HEATER);
+    cluster.spawn(VOTER);
+    cluster.cli(LEARNER).retry("gpio set m0/heater on");
+    write_late_keys(&cluster);
+    cluster.cli(LEARNER).retry("gpio set m0/heater off");
+
+    cluster.stop(LEARNER);
+    cut_power(cluster.server_mut(VOTER));
+    lose_late_keys(&mut cluster, VOTER);
+    cluster.spawn(VOTER);
+    wait_for_heater(cluster.server(VOTER), "on");
+
+    cluster.spawn(LEARNER);
+    wait_for_heater(cluster.server(VOTER), "off");
+
+    // A person at the board can still take control.
+    cluster.server(VOTER).wait_for_condition("data-conflict");
+    cluster.cli(VOTER).ok("gpio set m0/heater on");
+    wait_for_heater(cluster.server(VOTER), "on");
 }
 
 #[test]

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 
 use test_support::files::{copy_dir, file_names};
 use test_support::server::free_address;
-use test_support::{Cli, Server, assert_contains, require, wait};
+use test_support::{Cli, Cluster, Server, assert_contains, require, wait};
 
-use super::devices::{COLD, set_temperature, switches};
+use super::devices::{COLD, set_temperature, switches, wait_for_heater};
 use super::fixture::{CARD_FAILING, DAMAGED, REPAIRED, conditions};
-use crate::devices::fixture::{install_recording_relay, run_fail_safe, set_config};
+use crate::devices::fixture::{
+    cut_power, install_recording_relay, recorded_levels, run_fail_safe, set_config,
+};
 
 const CONFIG: &str = "
     wal-segment-bytes = '2MiB'
@@ -173,4 +175,33 @@ fn a_lost_file_is_harmless_and_counts_as_damage_only_once() {
     house.server.set_env("SOLDER_AUTO_REPAIR", "false");
     house.start_with("past/guards.json", Vec::clear);
     assert_contains(&house.server.wait_for_condition(DAMAGED).to_string(), "auto-repair");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_off_command_does_not_bring_back_an_older_on() {
+    require::solder();
+    let mut cluster = Cluster::named(&["m0", "m1"]);
+    install_recording_relay(cluster.server(0));
+    set_config(cluster.server_mut(0), "devices.heater = { command = '$DIR/relay heater' }");
+    let mut cluster = cluster.bootstrap();
+    cluster.cli(1).retry("gpio set m0/heater on");
+    cluster.kill(1);
+    cluster.cli(0).retry("gpio set m0/heater off");
+
+    cut_power(cluster.server_mut(0));
+    let file = cluster.data_dir(0).join("devices.toml");
+    fs::write(&file, [0; 64]).unwrap();
+    cluster.spawn(0);
+    cluster.spawn(1);
+    wait::until("the cluster has the level", || !file.exists());
+    assert_eq!(switches(cluster.server(0), "heater"), ["on", "off"]);
+
+    // The next reboot restores the level as usual.
+    cluster.cli(1).retry("gpio set m0/heater on");
+    cut_power(cluster.server_mut(0));
+    let runs = recorded_levels(cluster.server(0), "heater").len();
+    cluster.spawn(0);
+    wait::until("the relay runs", || recorded_levels(cluster.server(0), "heater").len() > runs);
+    wait_for_heater(cluster.server(0), "on");
 }

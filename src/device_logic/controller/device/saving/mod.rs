@@ -80,6 +80,21 @@ impl Device {
         self.saved = SavedState { incarnation: stamp.incarnation().to_owned(), ..saved };
     }
 
+    /// Replaces a restored level with the safe level, because a later command may have been lost.
+    /// This is a decision, so it outranks the state in the cluster.
+    pub(crate) fn discard_level(&mut self, keys: &DeviceKeys, stamp: &Stamp) {
+        let Some(output) = &mut self.output else { return };
+        let safe = output.settings().safe_level();
+        output.count_decision();
+
+        let mut saved = SavedState { millionths: safe.as_millionths(), ..self.saved.clone() };
+        if let Some(rules) = &mut saved.rules {
+            rules.overridden = !safe.is_on();
+        }
+        self.restore(saved, keys, stamp);
+        self.distrust_snapshot();
+    }
+
     /// Applies `run-at-startup = false`: hardware that is assumed to have its level is not driven.
     pub(crate) fn skip_startup_run(&mut self, now: Duration) {
         let Some(output) = &mut self.output else { return };

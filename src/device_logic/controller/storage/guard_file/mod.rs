@@ -137,7 +137,7 @@ impl GuardFile {
             }
             Err(error) => {
                 if !self.has_failed() {
-                    log::error!("{error}. Limits and overrides may be lost in a power cut");
+                    log::error!("{error}. Limits and overrides may be lost in a restart");
                 }
                 self.retry_at = Some(now + RETRY_INTERVAL);
             }
