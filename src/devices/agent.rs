@@ -187,7 +187,7 @@ impl DeviceAgent {
                 (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
             }
         };
-        let (Restored { mut outputs, guards, restarts, rules }, mut rows, sensors) =
+        let (Restored { mut outputs, mut guards, restarts, rules }, mut rows, sensors) =
             unblock(read_files).await;
         if !migration.has_read_store() {
             rows = rules.rows(cluster.incarnation(), guard_file.lines());
@@ -195,7 +195,7 @@ impl DeviceAgent {
         }
         if outputs.lacked_store {
             let board = cluster.name();
-            restore::outrank_disk(&mut outputs.newest, &settings, &board, &rows, guards.as_ref());
+            restore::outrank_disk(&mut outputs.newest, &settings, &board, &rows, guards.as_mut());
         }
 
         let lines = OpenLines::new(&settings.chips);

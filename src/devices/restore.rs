@@ -67,7 +67,7 @@ pub(super) fn outrank_disk(
     settings: &DeviceSettings,
     board: &str,
     rows: &[KeyRow],
-    guards: Option<&Guards>,
+    mut guards: Option<&mut Guards>,
 ) {
     for (name, saved) in outputs {
         // A device that is not in the config is a free line.
@@ -80,8 +80,13 @@ pub(super) fn outrank_disk(
         let row = rows.iter().find(|row| row.key == key);
         let stored: SavedState =
             row.and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default();
-        let guard = guards.and_then(|guards| guards.get(name));
-        saved.outrank(stored.version.max(guard.map_or(0, |guard| guard.version)));
+        let guard = guards.as_mut().and_then(|guards| guards.get_mut(name));
+        saved.outrank(stored.version.max(guard.as_ref().map_or(0, |guard| guard.version)));
+
+        // If only the WAL had failed, the guard is as new as the state.
+        if let Some(guard) = guard.filter(|guard| guard.off == saved.off) {
+            guard.version = saved.version;
+        }
     }
 }
 
