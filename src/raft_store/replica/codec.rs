@@ -68,7 +68,7 @@ enum WireMessage<'a> {
         from: NodeId,
         to: NodeId,
         session: TransferSession,
-        chunk: Cow<'a, TransferChunk>,
+        chunk: Box<Cow<'a, TransferChunk>>,
         lineage: Lineage,
     },
 }
@@ -82,7 +82,7 @@ impl<'a> WireMessage<'a> {
                     && let Some(tail) = &chunk.tail
                     && !tail.lineage.is_unknown()
                 {
-                    let chunk = Cow::Borrowed(&**chunk);
+                    let chunk = Box::new(Cow::Borrowed(&**chunk));
                     return Self::LastSlice {
                         from,
                         to,
