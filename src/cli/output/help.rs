@@ -20,7 +20,8 @@ pub(crate) const GET_STARTED: &str = "Get started:
 
 /// Leads from a problem to its command, in the help of each command that a user may try first.
 pub(crate) const AFTER_A_LOSS: &str = "If you have lost:
-  a key          sudo solder export KEY --backup FILE | solder import -
+  a key          solder get KEY --rev REVISION         (shows a recent value, to put again)
+  an older key   sudo solder export KEY --backup FILE  (shows its value in the backup)
   one SD card    sudo solder join --from-backup FILE   (on the new card)
   the quorum     sudo solder recover                   (on a surviving board)
   all SD cards   sudo solder restore FILE              (on one new card; the others then join)";

@@ -108,7 +108,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         auth_from_backup: args.auth_from_backup,
         keep_history: args.keep_history,
         bump_revision: args.bump_revision,
-        prompt: tokens::prompt_for_tokens,
+        prompt: tokens::prompt_until_valid,
         unit: &unit,
         settings: settings.clone(),
         backup: &backup,
@@ -176,7 +176,8 @@ fn takes_part(board: &LocalBoard, part: &BoardPart) -> bool {
 fn confirm_installation(plan: &PartPlan) -> CliResult {
     let question = format!(
         "The backup contains the files and units of {}, which may run as root. Install them only if \
-         you made the file with `sudo solder backup --full` or its timer.\nInstall them?",
+         you made the file with `sudo solder backup --full` or its timer.\n\
+         Outputs without safety settings will return to their levels in the backup.\nInstall them?",
         plan.part.record.name.escape_debug()
     );
     if prompt::confirm(&question) != Some(false) {

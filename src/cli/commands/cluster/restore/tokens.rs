@@ -53,7 +53,7 @@ pub(super) fn prompt_until_valid(tokens: &[String]) -> Option<String> {
 }
 
 /// Prompts for the tokens to keep. Returns `None` if there are no tokens or there is no terminal.
-pub(super) fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
+fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
     if tokens.is_empty() {
         return None;
     }

@@ -70,6 +70,9 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
             errln!("Warning: {} is invalid, so an import cannot write it: {error}", go::quote(key));
         }
     }
+    if total == 0 && args.backup.is_some() {
+        errln!("Note: the backup has no such keys. For a newer key, try `solder get KEY --rev N`.");
+    }
     if keys.len() < total {
         let omitted = count(total - keys.len(), "key");
         errln!("Note: left out {omitted} with a lease, live state or a command.");
