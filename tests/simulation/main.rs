@@ -75,6 +75,14 @@ fn histories_never_merge_on_bad_cards() {
     }
 }
 
+/// In these seeds, a quorum loses a whole term while a member copies the store, and uses it again.
+#[test]
+fn resumed_copy_does_not_mix_two_histories() {
+    for seed in [21_786, 48_037] {
+        run_all(&(seed..seed + 1), Config::with_bad_cards);
+    }
+}
+
 /// Each check for forks must itself find a deliberate bug.
 #[test]
 #[ignore = "slow"]

@@ -80,6 +80,9 @@ pub struct TransferChunk {
     /// Present in the last chunk: everything except records, such as members, leases and alarms. It
     /// is read in the same instant as the slice.
     pub tail: Option<TransferTail>,
+    /// The receiver fills this in from the sender's `HistoryReport`.
+    #[serde(skip)]
+    pub sender_lineage: Lineage,
 }
 
 /// The result of a `TransferJob`.
@@ -100,7 +103,7 @@ pub enum TransferDone {
     Overflowed { session: TransferSession },
     /// Receiver: the check of the store needs another slice.
     Verifying { session: TransferSession },
-    /// Receiver: a sender has skipped records, so the store has discarded all records.
+    /// Receiver: the records do not form one history, so the store has discarded them all.
     Rejected { session: TransferSession },
     /// Receiver: the store is damaged. The next transfer starts from scratch.
     Failed { session: TransferSession },

@@ -8,7 +8,7 @@
 //! (`after`) is the position in history up to which the receiver has all records. A *flush* writes
 //! the store's pending changes to disk.
 
-use solder_base::types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId};
+use solder_base::types::{Entry, EntryId, KeyRev, Lineage, NodeId, Payload, ProposalId};
 
 use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
 use crate::store::{
@@ -167,7 +167,7 @@ fn read_chunk(
     store.move_transfer(TransferId(peer.0), after);
     let slice = store.transfer_slice(after, chunk_bytes)?;
     let tail = if slice.done { Some(store.transfer_tail()?) } else { None };
-    Ok(Some(TransferChunk { slice, tail }))
+    Ok(Some(TransferChunk { slice, tail, sender_lineage: Lineage::default() }))
 }
 
 /// Stores a received chunk. A chunk with a tail completes the transfer, unless the tail is invalid,
@@ -178,6 +178,9 @@ fn store_chunk(
     chunk: &TransferChunk,
     limits: SliceLimits,
 ) -> Result<TransferDone, StoreError> {
+    if !store.receive_lineage(&chunk.sender_lineage)? {
+        return Ok(TransferDone::Rejected { session });
+    }
     store.receive_slice(&chunk.slice)?;
 
     let Some(tail) = &chunk.tail else { return Ok(stored(store, session)) };

@@ -158,7 +158,7 @@ impl TransferReceiver {
         &mut self,
         from: NodeId,
         session: TransferSession,
-        chunk: Box<TransferChunk>,
+        mut chunk: Box<TransferChunk>,
         node: &mut Node,
         effects: &mut Vec<Effect>,
     ) {
@@ -169,6 +169,7 @@ impl TransferReceiver {
 
         if is_requested && is_ahead {
             node.record_committed(chunk.slice.applied);
+            chunk.sender_lineage = node.lineage_of(from);
             self.stage = ReceiveState::Working { session, sender: from };
             effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
         } else if self.stage == (ReceiveState::Verifying { session, sender: from }) {

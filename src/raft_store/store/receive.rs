@@ -23,7 +23,7 @@
 //! - `reach`: tombstones before this position may be removed. All later ones still exist.
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{EntryId, KeyRev, LeaseId};
+use solder_base::types::{EntryId, KeyRev, LeaseId, Lineage};
 
 use super::format::Version;
 use super::gc::GcProgress;
@@ -171,6 +171,23 @@ impl Store {
         // it deletes, so the put is not here either.
         let can_resume = self.receive_mark.is_some() && sender.reach <= mark.base.done;
         has_later_tombstones || can_resume
+    }
+
+    /// Records which history the next slices are from. Returns false if it has discarded all
+    /// records, because earlier slices were from a term that the sender has lost and used again.
+    pub fn receive_lineage(&mut self, sender: &Lineage) -> Result<bool, StoreError> {
+        let earlier = state::lineage(&*self.db_snapshot()?);
+        if sender.is_unknown() || *sender == earlier {
+            return Ok(true);
+        }
+
+        let keeps_records = !earlier.has_reused_term(sender);
+        if !keeps_records {
+            let mark = self.receive_mark.expect("a transfer has begun");
+            self.restart_from(&ReceiveMark { cursor: KeyRev::default(), ..mark }, keeps_records)?;
+        }
+        self.write(&mut |txn| state::put_lineage(txn, sender))?;
+        Ok(keeps_records)
     }
 
     /// Stores a slice, and returns the cursor for the next slice. Records that already exist are

@@ -8,7 +8,7 @@
 //!
 //! - `layout`: the format version, page size and word size of the file.
 //! - `state`: the `StoreState` after the last fully applied entry.
-//! - `lineage`: which entries were applied. A store without this row works too.
+//! - `lineage`: which entries were applied or are being received. A store works without this row.
 //! - `unfinished`: the progress of the next entry, only if that entry is partly applied.
 //! - `progress`: how far garbage collection has deleted compacted records.
 //! - `receive`: the progress of an incoming copy of another board's store, only until that copy is
@@ -236,6 +236,15 @@ fn read_lineage(rows: &MetaLookup<'_>) -> Option<Lineage> {
     Some(lineage)
 }
 
+pub(super) fn lineage(snapshot: &dyn Snapshot) -> Lineage {
+    let row = |name: &[u8]| Ok(snapshot.get(Table::Meta, name)?.map(<[u8]>::to_vec));
+    read_lineage(&row).unwrap_or_default()
+}
+
+pub(super) fn put_lineage(txn: &mut dyn Transaction, lineage: &Lineage) -> Result<(), StoreError> {
+    put(txn, LINEAGE_ROW, lineage)
+}
+
 /// The last entry in a database.
 pub(super) fn applied(inspection: &dyn Inspection) -> Result<Option<EntryId>, StoreError> {
     let meta = Meta::decode(None, &|name| inspection.get(Table::Meta, name))?;
@@ -270,7 +279,7 @@ pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> 
 /// Stores the state that the database represents once this transaction commits.
 pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AppliedState) -> Result<(), StoreError> {
     put(txn, STATE_ROW, &as_of.state)?;
-    put(txn, LINEAGE_ROW, &as_of.state.lineage)?;
+    put_lineage(txn, &as_of.state.lineage)?;
     match &as_of.partial_apply {
         Some(partial_apply) => put(txn, PARTIAL_APPLY_ROW, partial_apply),
         None => txn.delete(Table::Meta, PARTIAL_APPLY_ROW.as_bytes()),

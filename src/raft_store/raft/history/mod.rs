@@ -74,6 +74,11 @@ impl Node {
         self.histories.committed = self.histories.committed.max(entry);
     }
 
+    /// The lineage that a peer has last reported.
+    pub(crate) fn lineage_of(&self, peer: NodeId) -> Lineage {
+        self.histories.reports.get(&peer).map(|report| report.lineage.clone()).unwrap_or_default()
+    }
+
     pub fn history_conflicts(&self) -> impl Iterator<Item = HistoryConflict> {
         self.histories.found.values().chain(self.histories.reported.values()).copied()
     }
