@@ -208,7 +208,7 @@ fn finds_every_deliberate_bug() {
 #[test]
 #[ignore = "slow"]
 fn random_configs_find_a_rare_bug() {
-    let seeds = random::seed_range(0..1000);
+    let seeds = random::seed_range(0..3000);
     let finds_bug = |seed| {
         let run = |bugs| simulator::run(seed, Config::random(seed), bugs);
         run(Bugs::only(Bug::CommitUnmatched)).is_err() && run(Bugs::default()).is_ok()
