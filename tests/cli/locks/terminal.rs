@@ -1,7 +1,9 @@
 //! Interactive commands under `solder lock`, typed into a shell with job control.
 
+use std::fs;
+
 use test_support::process::Process;
-use test_support::{Server, program};
+use test_support::{Server, program, wait};
 
 /// Starts bash on its own terminal. There, `$LOCK ./script` runs `script` with a lock.
 fn start_shell(server: &Server, script: &str) -> Process {
@@ -22,13 +24,19 @@ fn type_and_expect(shell: &mut Process, input: &str, expected: &str) {
 #[test]
 fn the_command_reads_the_terminal_and_survives_ctrl_z() {
     let server = Server::new().started();
-    let script = "echo ready; read a; echo got $a; read b </dev/tty; echo got $b";
+    let script = "echo $$ >pid; echo ready; read a; echo got $a; read b </dev/tty; echo got $b";
     let mut shell = start_shell(&server, script);
 
     for line in ["$LOCK ./script\n", "$LOCK ./script | cat\n", "bash -c '$LOCK ./script; exit'\n"] {
         type_and_expect(&mut shell, line, "ready");
         type_and_expect(&mut shell, "one\n", "got one");
         type_and_expect(&mut shell, "\x1a", "Stopped");
+
+        // The shell waits only for its own children. Until the script stops, it can read input.
+        let pid = fs::read_to_string(server.path("pid")).unwrap();
+        let stat = format!("/proc/{}/stat", pid.trim());
+        wait::until("the script stops", || fs::read_to_string(&stat).unwrap().contains(") T "));
+
         type_and_expect(&mut shell, "fg; echo status $?\n", "./script");
         type_and_expect(&mut shell, "two\n", "got two\nstatus 0");
     }
