@@ -35,7 +35,8 @@ impl Recipe {
 
         recipe.anchor = anchor(heading);
         recipe.config += &code_blocks(&text, "toml").concat();
-        recipe.commands.extend(code_blocks(&text, "sh").concat().lines().map(str::to_owned));
+        let script = code_blocks(&text, "sh").concat();
+        recipe.commands.extend(script.lines().map(|line| line.trim_end_matches(" &&").to_owned()));
         recipe
     }
 

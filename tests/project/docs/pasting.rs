@@ -2,7 +2,7 @@
 //!
 //! | Block | Check |
 //! |---|---|
-//! | `sh`, `bash`, `shell` | `bash -n` accepts the block, and Solder's parser accepts each `solder` command |
+//! | `sh`, `bash`, `shell` | `bash -n` accepts the block, and Solder's parser accepts each `solder` command. A rule runs only if the limit before it has succeeded |
 //! | `console` | The same, for the commands after `$ ` |
 //! | `text`, or no language | No line starts with a command, which would escape these checks |
 
@@ -59,6 +59,8 @@ fn finds_each_kind_of_problem() {
         ("```sh\nsolder get <key>\n```", 1),
         ("1. Run:\n\n   ```sh\n   a=$(sudo solder gte) | solder ls \\\n   --bogus\n   ```", 2),
         ("```console\n$ solder ls \\\n  --bogus\nsolder prints this, doesn't it\n```", 1),
+        ("```sh\nsolder gpio limit a/b --while 'a/c on' &&\nsolder gpio rule a/b\n```", 0),
+        ("```sh\nsolder gpio limit a/b --while 'a/c on'\nsolder gpio rule a/b\n```", 1),
         ("```text\nsudo solder reload\nsolder 0.5.0\n```", 1),
     ] {
         let found: Vec<String> = blocks(page).iter().flat_map(problems).collect();
@@ -139,7 +141,7 @@ fn script_problems(script: &str) -> Vec<String> {
         return vec![syntax.stderr.trim().replace('\n', " ")];
     }
 
-    let mut problems = Vec::new();
+    let mut problems = Vec::from_iter(unguarded_rule(script));
     for words in shell_words::commands(script) {
         if words[0].rsplit('/').next() == Some("solder")
             && let Err(message) = check_arguments(&words[1..])
@@ -149,6 +151,14 @@ fn script_problems(script: &str) -> Vec<String> {
         }
     }
     problems
+}
+
+/// If a pasted limit is rejected, the shell must not continue with a rule that runs the load.
+fn unguarded_rule(script: &str) -> Option<String> {
+    let (_, after_limit) = script.split_once("solder gpio limit ")?;
+    let (before_rule, _) = after_limit.rsplit_once("solder gpio rule ")?;
+    let line = before_rule.lines().find(|line| !line.ends_with("&&"))?;
+    Some(format!("a rule follows a limit, so end this line with `&&`: {line}"))
 }
 
 /// A word in capitals may stand for a value that the reader fills in, such as an ID.
