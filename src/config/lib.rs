@@ -77,7 +77,7 @@ pub use definitions::{Definition, DropIn, Item};
 pub use device_edit::{device_settings, with_device_setting};
 pub use device_key_layout::DeviceKeyLayout;
 #[cfg(feature = "gpio")]
-pub use device_table::device_keys;
+pub use device_table::{RULE_KEYS, device_keys};
 pub use edit::with_setting;
 pub use error::{ConfigError, ConflictError, TableError, ValueError};
 pub use file::{FileError, LineError, TableKind, TableName};

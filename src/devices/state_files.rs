@@ -16,7 +16,6 @@
 //! place and never synced, so it is valid only until the machine reboots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::env;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -29,6 +28,7 @@ use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::signal::within;
+use solder_base::system::runtime_directory;
 use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
 use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs};
 
@@ -101,11 +101,7 @@ pub(super) struct StateFiles {
 
 impl StateFiles {
     pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
-        // This process may have inherited the variable from another service that has started it.
-        let live_dir = match env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from) {
-            Some(runtime_dir) if runtime_dir.ends_with("solder") => runtime_dir,
-            _ => data_dir.to_owned(),
-        };
+        let live_dir = runtime_directory().unwrap_or_else(|| data_dir.to_owned());
         let boot_id = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
 
         StateFiles {

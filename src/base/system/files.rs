@@ -1,5 +1,6 @@
 //! Helpers for owner-only files, and for durable writes and renames.
 
+use std::env;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -126,6 +127,13 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Returns the directory in `RUNTIME_DIRECTORY`, whose files last until the machine reboots.
+pub fn runtime_directory() -> Option<PathBuf> {
+    let dir = PathBuf::from(env::var_os("RUNTIME_DIRECTORY")?);
+    // This process may have inherited the variable from another service that has started it.
+    dir.ends_with("solder").then_some(dir)
 }
 
 #[cfg(test)]

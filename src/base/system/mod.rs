@@ -9,8 +9,8 @@ mod sockets;
 mod storage;
 
 pub use self::files::{
-    create_private, create_temporary, if_exists, rename_durably, restrict_to_owner, sync_directory,
-    with_suffix, write_atomic,
+    create_private, create_temporary, if_exists, rename_durably, restrict_to_owner,
+    runtime_directory, sync_directory, with_suffix, write_atomic,
 };
 pub use self::owner::{
     Owner, OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, write_as_owner,

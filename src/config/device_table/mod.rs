@@ -105,7 +105,7 @@ const VALUE_KEYS: [&str; 4] = ["scale", "offset", "unit", "interval"];
 const SENSOR_KEYS: [&str; 4] = ["change", "min", "max", "retries"];
 /// Keys that every kind of output allows. They become its `OutputRules`: its startup and safety
 /// settings.
-const RULE_KEYS: [&str; 12] = [
+pub const RULE_KEYS: [&str; 12] = [
     "pulse",
     "initial",
     "restore",

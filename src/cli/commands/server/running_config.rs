@@ -3,14 +3,13 @@
 //! A typo in the config file must not leave a pump on when the server is killed. The service has
 //! root's copy for that. Any other server with a `RUNTIME_DIRECTORY` saves its own copy there.
 
-use std::env;
 use std::fs::File;
 use std::io::BufReader;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use rustix::process::geteuid;
-use solder_base::system::write_atomic;
+use solder_base::system::{runtime_directory, write_atomic};
 use solder_config::Sources;
 
 use crate::support::systemd::config_copy;
@@ -19,10 +18,8 @@ const FILE: &str = "running-config.json";
 
 /// Returns `None` for the service, and without a runtime directory.
 fn path() -> Option<PathBuf> {
-    let dir = PathBuf::from(env::var_os("RUNTIME_DIRECTORY")?);
-    // This process may have inherited the variable from another service that has started it.
-    let is_own = dir.ends_with("solder") && config_copy::own_invocation().is_none();
-    is_own.then(|| dir.join(FILE))
+    let dir = runtime_directory()?;
+    config_copy::own_invocation().is_none().then(|| dir.join(FILE))
 }
 
 /// A failure is only a warning, because the copy matters only while the config file is invalid.

@@ -1,5 +1,6 @@
 //! Finds the ways in which a new definition can run a load that the old one kept off.
 
+use solder_config::RULE_KEYS;
 use solder_devices::DeviceConfig;
 use toml::{Table, Value};
 
@@ -8,24 +9,9 @@ use super::error::DefineError;
 use crate::CliResult;
 use crate::support::prompt;
 
-/// The settings that protect a load, or that keep a wrong reading from switching it.
-const SAFETY_KEYS: [&str; 15] = [
-    "drive",
-    "pulse",
-    "restore",
-    "failsafe",
-    "failsafe-after",
-    "longest-on",
-    "rest",
-    "min-on",
-    "min-off",
-    "interlock",
-    "interlock-pause",
-    "when-cut-off",
-    "min",
-    "max",
-    "max-age",
-];
+/// Besides an output's [`RULE_KEYS`], these settings protect a load, or keep a wrong reading from
+/// switching it.
+const OTHER_SAFETY_KEYS: [&str; 4] = ["drive", "min", "max", "max-age"];
 
 /// `Display` completes a sentence that begins with the cause, such as "--replace".
 #[derive(derive_more::Display)]
@@ -41,7 +27,8 @@ pub(super) enum Hazard {
 }
 
 pub(super) fn is_safety_setting(key: &str) -> bool {
-    SAFETY_KEYS.contains(&key)
+    // Without `initial`, an output starts off.
+    (RULE_KEYS.contains(&key) && key != "initial") || OTHER_SAFETY_KEYS.contains(&key)
 }
 
 /// `old` is `None` if the old definition is invalid. Its table still shows what its author meant.
