@@ -130,8 +130,8 @@ impl ClusterStatus {
 
 impl TaskFailure {
     fn condition(&self) -> Condition {
-        let TaskFailure { host, reason, .. } = self;
-        let fix = format!("check the command's log on {host}");
+        let TaskFailure { host, task, reason } = self;
+        let fix = format!("check the log of {task:?} on {host}");
         conditions::TASK_FAILED.with(reason, fix).about(format!("on {host}"))
     }
 }

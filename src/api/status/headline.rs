@@ -138,13 +138,13 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
     }
 
     if current.len() < quorum {
-        let who = match current.len() {
+        let subject = match current.len() {
             0 if voter_count == 1 => "the only voter cannot".to_owned(),
             0 => "no voter can".to_owned(),
             count => format!("only {count} of {voter_count} voters can"),
         };
         return Tolerance::Blocked(format!(
-            "{total} boards: {who} store changes. Writes are blocked"
+            "{total} boards: {subject} store changes. Writes are blocked"
         ));
     }
 
@@ -168,8 +168,8 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         0 => no_failover_headline(total, &current),
         1 if is_healthy => format!("{total} boards, one may fail"),
         spare if is_healthy => format!("{total} boards, {spare} may fail"),
-        1 => format!("{total} boards, one spare voter"),
-        spare => format!("{total} boards, {spare} spare voters"),
+        1 => format!("{total} boards, writes continue if one fails"),
+        spare => format!("{total} boards, writes continue if {spare} fail"),
     })
 }
 

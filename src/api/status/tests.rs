@@ -65,10 +65,10 @@ fn only_current_voters_count_towards_the_tolerance() {
         ("voo", "No quorum: 1 of 3 boards online. Writes are blocked"),
         ("vool", "No quorum: 1 of 3 voters online. Writes are blocked"),
         ("vvvvv", "Healthy: 5 boards, 2 may fail"),
-        ("vvvvs", "Needs attention: disk full (b4). 5 boards, one spare voter"),
+        ("vvvvs", "Needs attention: disk full (b4). 5 boards, writes continue if one fails"),
         (
             "vvvvvvsss",
-            "Needs attention: disk full (b6), disk full (b7) and 1 more. 9 boards, one spare voter",
+            "Needs attention: disk full (b6), disk full (b7) and 1 more. 9 boards, writes continue if one fails",
         ),
     ] {
         assert_eq!(summarized(boards).headline, expected);
@@ -84,7 +84,10 @@ fn a_problem_outside_the_boards_makes_the_cluster_unhealthy() {
     status.summarize();
 
     assert!(!status.is_healthy);
-    assert_eq!(status.headline, "Needs attention: task failed (on b0). 3 boards, one spare voter");
+    assert_eq!(
+        status.headline,
+        "Needs attention: task failed (on b0). 3 boards, writes continue if one fails"
+    );
 }
 
 #[test]

@@ -141,10 +141,13 @@ impl Unit {
 /// Explains why these endpoints accept no connections. If the service is installed, the advice
 /// avoids `solder serve`, which would start a second, empty store.
 pub fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
-    let unit = if endpoints.into_iter().any(is_local_endpoint) { Unit::find() } else { None };
-    let Some(unit) = unit else {
-        return SERVER_DOWN
-            .with("check that a server is running there, or start one with `solder serve`", "");
+    if !endpoints.into_iter().any(is_local_endpoint) {
+        return SERVER_DOWN.with("check that a server is running there", "");
+    }
+    let Some(unit) = Unit::find() else {
+        let advice =
+            "start a server with `solder serve`, or connect to a cluster with `solder login`";
+        return SERVER_DOWN.with(advice, "");
     };
 
     let status = unit.property("StatusText");

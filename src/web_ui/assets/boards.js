@@ -50,7 +50,7 @@ function toleranceSummary() {
   if (all.length === 1) return titled("no other board has a copy of the data", "Add a second board to keep a copy. With three boards, the cluster keeps working if one fails.");
   if (spare && verdict() === "Healthy") return titled(`${plural(spare, "board")} may fail`, `${rule} Every board holds all data.`);
   // After "Needs attention", "may fail" would read like a prediction.
-  if (spare) return titled(`${onlineBoardCount()} of ${all.length} boards online`, `${rule} The cluster has ${plural(spare, "spare voter")}.`);
+  if (spare) return titled(`${onlineBoardCount()} of ${all.length} boards online`, `${rule} Writes continue if ${plural(spare, "more voter")} ${spare === 1 ? "fails" : "fail"}.`);
   if (online < voters) return titled("writes stop if another voter fails", rule);
   if (all.length > 2) return titled("no failover yet", `${rule} A voter counts only while it is current.`);
   const names = all.filter(({ role }) => role !== "learner").map(({ name }) => name);

@@ -57,7 +57,7 @@ function statusParts() {
   const down = downServiceNames().length;
   const tasks = model.taskFailures.length;
   // Next to a problem, "may fail" would read like a prediction.
-  const spareText = verdict() === "Healthy" ? `${spare} may fail` : plural(spare, "spare voter");
+  const spareText = verdict() === "Healthy" ? `${spare} may fail` : `tolerates ${plural(spare, "failure")}`;
   const tolerance = spare > 0 ? spareText : "no failover";
   const parts = [
     !hasQuorum() && ["error", "No quorum. Writes are blocked", "boards"],
