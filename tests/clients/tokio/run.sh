@@ -2,7 +2,9 @@
 # Builds two programs with solder-client and Tokio outside the workspace, and runs them against a server: checks.rs, and
 # the program in docs/use/rust.md.
 #
-# Usage: tests/clients/tokio/run.sh BINARY
+# Usage:
+#   tests/clients/tokio/run.sh BINARY
+#   tests/clients/tokio/run.sh --install   Only build the programs
 #
 # Requires root. The server runs in a new network namespace, so that the programs can use the default port.
 set -euo pipefail
@@ -51,6 +53,10 @@ run_programs() {
 }
 
 [ $# -eq 1 ] || usage
+if [ "$1" = --install ]; then
+    build
+    exit
+fi
 binary=$(realpath "$1")
 
 # The script runs itself again in a new network namespace.
