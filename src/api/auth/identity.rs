@@ -102,11 +102,15 @@ impl Api {
             return requester.client_certificate().is_none();
         }
 
-        let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
         let sends_kv_password = matches!(route, Route::Key(_)) && header.is_some_and(is_basic);
-        (requester.is_forwarded() && !is_public)
-            || sends_kv_password
-            || is_check_beyond_monitoring(route, requester)
+        sends_kv_password || self.is_indirect(route, requester)
+    }
+
+    /// Tells whether the client is hidden behind a proxy or a health check, and so needs a credential
+    /// even over plain HTTP.
+    fn is_indirect(&self, route: &Route, requester: &Requester<'_>) -> bool {
+        let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
+        (requester.is_forwarded() && !is_public) || is_check_beyond_monitoring(route, requester)
     }
 
     fn presents_access_token(
@@ -153,7 +157,7 @@ impl Api {
             // authorized. `None` allows them at any auth revision (the version of the users and
             // roles), because access tokens do not depend on users.
             Caller::Access(_) => self.member.authorize(None),
-            Caller::Unauthenticated(error) if needs_login(&route, exchange) => {
+            Caller::Unauthenticated(error) if self.needs_login(&route, &exchange.requester()) => {
                 return send_unauthorized(&route, exchange, &as_401(error)).await;
             }
             _ => {}
@@ -163,6 +167,20 @@ impl Api {
             return self.serve(route, &caller, exchange).await;
         }
         self.serve_until_revoked(route, &caller, exchange).await
+    }
+
+    /// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints
+    /// are open over plain HTTP, as in etcd, but not through a proxy or over restricted HTTPS.
+    fn needs_login(&self, route: &Route, requester: &Requester<'_>) -> bool {
+        match route {
+            Route::Key(_)
+            | Route::Catalog(_)
+            | Route::Consul { .. }
+            | Route::SelfInfo(_)
+            | Route::WebUi(_) => true,
+            Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
+            _ => requester.is_restricted_tls() || self.is_indirect(route, requester),
+        }
     }
 
     /// Identifies the client while authentication is enabled. The first case that applies decides:
@@ -310,23 +328,6 @@ fn login_required() -> ApiError {
     let reason = "authentication is enabled. Use `--user NAME:PASSWORD`, `curl -u`, or an access \
                   token from `solder access new`";
     ApiError::from(AuthError::UserNameEmpty).because(reason)
-}
-
-/// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints are
-/// open over plain HTTP, as in etcd, but not over restricted HTTPS.
-fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
-    match route {
-        Route::Key(_)
-        | Route::Catalog(_)
-        | Route::Consul { .. }
-        | Route::SelfInfo(_)
-        | Route::WebUi(_) => true,
-        Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
-        _ => {
-            let requester = exchange.requester();
-            requester.is_restricted_tls() || is_check_beyond_monitoring(route, &requester)
-        }
-    }
 }
 
 /// A client with a limited token can choose the URL of a health check, so the check must bring its

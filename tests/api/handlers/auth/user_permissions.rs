@@ -174,6 +174,20 @@ fn each_other_route_allows_only_the_listed_users() {
     check_rules(ROUTES.iter().map(|&(method, path, allowed)| Rule::route(method, path, allowed)));
 }
 
+/// Enabling authentication must not open a route that a proxy's clients could not use before.
+#[test]
+fn the_open_routes_need_a_login_through_a_proxy() {
+    let server = server_with_auth_options(fast_auth());
+    enable_auth_for_hall(&server);
+    let alice = format!("Authorization: {}", log_in(&server, "alice"));
+    let forwarded = "X-Forwarded-For: 10.0.0.9";
+
+    for &(method, path, _) in ROUTES.iter().filter(|(_, _, allowed)| *allowed == ANYONE) {
+        assert_eq!(server.send(method, path, &[forwarded], "").status, 401, "{path}");
+        assert_eq!(server.send(method, path, &[forwarded, &alice], "").status, 200, "{path}");
+    }
+}
+
 /// This covers new calls automatically, unless their permissions depend on the request or on
 /// leases.
 #[test]
