@@ -211,8 +211,9 @@ enum Command {
     /// Set outputs to their safe level after a server crash
     ///
     /// The systemd service runs this command automatically. With another supervisor, run it
-    /// whenever the server exits. Give it the server's --data-dir, and the --config-file as it was
-    /// at the server's last start or successful reload.
+    /// whenever the server exits, as the server's user and with its RUNTIME_DIRECTORY. Without that
+    /// directory, give it the server's --data-dir, and the --config-file as it was at the server's
+    /// last start or successful reload.
     #[cfg(feature = "gpio")]
     FailSafe(fail_safe::FailSafeArgs),
     #[command(hide = true)]

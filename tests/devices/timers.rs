@@ -154,6 +154,15 @@ fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
 
 #[test]
 fn after_a_kill_fail_safe_works_despite_a_typo_in_the_config_file() {
+    assert_fail_safe_ignores_edit("[devices.valve\n");
+}
+
+#[test]
+fn after_a_kill_fail_safe_drives_an_output_that_the_config_file_no_longer_has() {
+    assert_fail_safe_ignores_edit("gpio = \"simulated\"\n");
+}
+
+fn assert_fail_safe_ignores_edit(edited_config: &str) {
     let mut server = Server::new().args("--name=shed");
     let runtime_dir = server.path("run/solder");
     fs::create_dir_all(&runtime_dir).unwrap();
@@ -163,14 +172,12 @@ fn after_a_kill_fail_safe_works_despite_a_typo_in_the_config_file() {
     server.start();
     server.cli().retry("gpio set shed/valve on");
     let config_file = server.path("solder.toml");
-    fs::write(&config_file, "[devices.valve\n").unwrap();
+    fs::write(&config_file, edited_config).unwrap();
 
     server.kill();
     let cli = Cli::new().env("RUNTIME_DIRECTORY", &runtime_dir);
-    let output = cli.run(["fail-safe", "--config-file", config_file.to_str().unwrap()]);
+    cli.ok(["fail-safe", "--config-file", config_file.to_str().unwrap()]);
 
-    assert!(output.is_success(), "{}", output.stderr);
-    assert_contains(&output.stderr, "solder.toml");
     assert_eq!(recorded_levels(&server, "valve").join(" "), "off on off");
 }
 

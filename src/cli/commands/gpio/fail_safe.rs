@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use serde::Serialize;
-use solder_base::logging::hide_secrets;
 use solder_cluster::board::is_in_use;
 use solder_config::{Flags, ProgramSettings};
 use solder_device_logic::Level;
@@ -119,23 +118,20 @@ fn drive_after_exit(flags: &Flags, printer: Printer) -> CliResult {
     drive_outputs(&settings, printer)
 }
 
-/// If the config file is invalid, falls back to the configuration that the server last ran with.
+/// Prefers the configuration that the server last ran with, because the file may have been edited.
 fn settings_after_exit(flags: &Flags) -> CliResult<ProgramSettings> {
-    let error = match server_settings::of_selected_server(flags) {
-        Ok(settings) => return Ok(settings),
-        Err(error) => error,
-    };
-
-    if let Some(settings) = running_config::load().and_then(|it| it.program_settings().ok()) {
-        let error = hide_secrets(&error.to_string());
-        errln!("Warning: {error}. Using the configuration that the server last ran with.");
+    if let Some(sources) = running_config::load()
+        && let Ok(settings) = sources.program_settings()
+    {
         return Ok(settings);
     }
-    errln!(
-        "Warning: no output was switched, so some may still be on. Correct the config file, and \
-         run this again."
-    );
-    Err(error)
+
+    server_settings::of_selected_server(flags).inspect_err(|_| {
+        errln!(
+            "Warning: no output was switched, so some may still be on. Correct the config file, \
+             and run this again."
+        );
+    })
 }
 
 /// The crash handler passes the server's settings on standard input.

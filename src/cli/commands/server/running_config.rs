@@ -1,6 +1,6 @@
 //! Saves the configuration of a server that systemd does not run, for `fail-safe`.
 //!
-//! A typo in the config file must not leave a pump on when the server is killed. The service has
+//! An edit of the config file must not leave a pump on when the server is killed. The service has
 //! root's copy for that. Any other server with a `RUNTIME_DIRECTORY` saves its own copy there.
 
 use std::fs::File;
@@ -22,7 +22,7 @@ fn path() -> Option<PathBuf> {
     config_copy::own_invocation().is_none().then(|| dir.join(FILE))
 }
 
-/// A failure is only a warning, because the copy matters only while the config file is invalid.
+/// A failure is only a warning, because the copy matters only after an edit of the file.
 pub(crate) fn save(sources: &Sources) {
     let Some(path) = path() else { return };
     let json = serde_json::to_string(sources).expect("the crash handler has serialized them");

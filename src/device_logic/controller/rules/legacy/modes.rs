@@ -1,5 +1,5 @@
 //! Answers each question whose answer depends on an output's combine mode, so that no other code
-//! knows the modes. Named rules always have the mode `any`.
+//! knows the modes. Named rules have the mode `any`, unless a client writes the key `combine`.
 
 use std::mem;
 use std::time::Duration;
