@@ -289,11 +289,22 @@ test_upgrade() {
     expect_relay fan off
 }
 
+# write_comment NAME SIZE: writes a drop-in that has only a comment.
+write_comment() {
+    run "{ head -c $2 /dev/zero | tr '\\0' '#'; echo; } >$conf_d/$1.toml; chmod 644 $conf_d/$1.toml"
+}
+
 test_mistakes() {
-    say '== a drop-in that is too large'
-    run "{ head -c 6M /dev/zero | tr '\\0' '#'; echo; } >$conf_d/large.toml; chmod 644 $conf_d/large.toml"
+    local number
+    say '== a drop-in that is too large, and drop-ins that are too large together'
+    write_comment large 2M
+    expect_error "$conf_d/large.toml: cannot read the config file: it is too large" 'solder reload'
+    write_comment large 1000K
+    for number in {1..5}; do
+        write_comment "large-$number" 900K
+    done
     expect_error "largest file is $conf_d/large.toml" 'solder reload'
-    run "rm $conf_d/large.toml"
+    run "rm $conf_d/large*.toml"
 
     say "== an alert program that the server's sandbox would hide"
     write_lines $conf_d/alert.toml 'on-alert = "/home/notify"'
