@@ -238,13 +238,13 @@ def remove_package(house: House, board: Board, random: Random) -> None:
     after_restart(house, board)
 
 
-def restore(house: House, board: Board, random: Random) -> None:
+def restore(house: House, board: Board, random: Random, flags: str = "") -> None:
     """Restores any earlier backup while the other boards run, and then joins them to the restored board."""
     ensure_upgraded(house, board)
     board.fix_typo()
     backup = random.choice(house.backups)
     # `--accesses` selects the access tokens that stay valid. `check_all` uses one of them, `house.token_url`.
-    board.run(f"solder restore {backup.file} --accesses all")
+    board.run(f"solder restore {backup.file} --accesses all {flags}")
     house.counter = backup.counter
     # After a restore or `join --fresh`, an output with `failsafe` or `longest-on` starts off, whatever the backup says.
     # The boiler stays requested in cold weather, because the backup contains its thermostat.
@@ -267,7 +267,8 @@ def reflash_and_restore(house: House, board: Board, random: Random) -> None:
     board.set_up_new_card()
     board.requested -= {"heater", "pump"}
     check_outputs(house)
-    restore(house, board, random)
+    # Without this flag, a new card refuses a backup whose cluster is still running.
+    restore(house, board, random, "--new-cluster")
 
 
 def lose_card(house: House, board: Board, random: Random) -> None:
