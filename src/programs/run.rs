@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_lite::future::{or, pending, zip};
 use futures_lite::io;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, setpgid};
 use smol::process::{Child, Command};
 use solder_base::logging::hide_secrets;
 use solder_base::signal::within;
@@ -115,7 +115,13 @@ fn start_group_killer() -> Option<Child> {
 
     let mut shell = Command::from(shell);
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    shell.spawn().ok()
+    let shell = shell.spawn().ok()?;
+
+    // Under an emulator, `spawn` can return before the shell has created the group that the program
+    // must join. This call fails only if the shell is already past that point.
+    let pid = i32::try_from(shell.id()).ok().and_then(Pid::from_raw)?;
+    let _ = setpgid(Some(pid), Some(pid));
+    Some(shell)
 }
 
 /// Kills the program `name` and its descendants.
