@@ -11,6 +11,7 @@
 //! A write without device keys is proposed unchanged. Otherwise, at any depth of a transaction:
 //!
 //! - A limit with a lease is rejected.
+//! - A put to the key with a device's state is rejected, because its board would revert it.
 //! - A new rule for a board that has too many is rejected. See `rule_limit`.
 //! - A command (a put to a device's key `set`) records its client. See `command_author`.
 //! - A command for the safe level gets through although the store is full, or this board is cut
@@ -20,8 +21,9 @@ use futures_lite::future::or;
 use solder_base::types::{
     Command, Error, KeyRange, Outcome, PutRequest, ReservePurpose, TxnOp, TxnOutcome, TxnRequest,
 };
-use solder_cluster::member::{Applied, Member};
-use solder_device_logic::{DeviceName, KeyPart};
+use solder_cluster::auth::MIRROR_PREFIX;
+use solder_cluster::member::{Applied, Cluster, Member};
+use solder_device_logic::{BoardList, DeviceName, KeyPart};
 use solder_raft_store::store;
 
 use super::auth::Caller;
@@ -77,6 +79,10 @@ pub(crate) struct DeviceWrites {
     pub(super) has_other_effects: bool,
     has_leased_limit: bool,
     has_automation: bool,
+    /// The devices to whose state it puts a value.
+    states: Vec<DeviceName>,
+    /// It includes the checkpoint of a mirror.
+    is_from_mirror: bool,
 }
 
 impl DeviceWrites {
@@ -97,6 +103,8 @@ impl DeviceWrites {
     }
 
     fn add_put(&mut self, put: &PutRequest) {
+        self.is_from_mirror |= put.key.starts_with(MIRROR_PREFIX.as_bytes());
+
         let is_leased = !put.lease.is_none();
         match DeviceName::from_key(&put.key) {
             Some((device, KeyPart::Set)) => {
@@ -107,6 +115,10 @@ impl DeviceWrites {
             // A client may name itself along with its command.
             Some((_, KeyPart::Asked)) if put.value.len() <= key_rules::COMMAND_BYTES_MAX => {}
             Some((_, KeyPart::Limit)) if is_leased => self.has_leased_limit = true,
+            Some((device, KeyPart::State)) => {
+                self.states.push(device);
+                self.has_other_effects = true;
+            }
             Some((_, part)) if part.is_automation() => {
                 self.has_automation = true;
                 self.has_other_effects = true;
@@ -167,6 +179,10 @@ impl Api {
         }
 
         // The rare cases are boxed, so that they do not enlarge the future of every write.
+        // A mirror from a cluster with the same names must still copy its other keys.
+        if !writes.states.is_empty() && !writes.is_from_mirror {
+            Box::pin(self.reject_reported_states(&writes.states)).await?;
+        }
         let _permit = if writes.has_automation {
             self.check_command(&command)?;
             Box::pin(self.rule_limit.admit(&self.member, &command)).await?
@@ -178,6 +194,27 @@ impl Api {
             return self.propose(command).await;
         }
         Box::pin(self.write_commands(caller, command, &writes)).await
+    }
+
+    /// Fails if a member reports one of these devices. Other programs may keep their own keys under
+    /// `devices/`, as they can in etcd.
+    async fn reject_reported_states(&self, devices: &[DeviceName]) -> ApiResult {
+        let members = Cluster::new(&self.member).named_members();
+        for device in devices.iter().filter(|it| members.values().any(|name| *name == it.board)) {
+            let (rows, _) =
+                self.member.read_local(KeyRange::single(BoardList::key(&device.board))).await?;
+            let list = rows.first().and_then(|row| BoardList::parse(&row.value));
+            let listed = list.filter(|list| !list.member.is_empty()).and_then(|list| list.devices);
+
+            if listed.is_some_and(|listed| listed.contains_key(&device.name)) {
+                let reason = format!(
+                    "devices/{device} is the state that its board reports. To send a command, write \
+                     to devices/{device}/set, or run `solder gpio set`"
+                );
+                return Err(ApiError::new(Code::InvalidArgument, reason));
+            }
+        }
+        Ok(())
     }
 
     /// Like [`Api::write`], for a transaction.

@@ -365,7 +365,7 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
         Command::Recover(args) => restore::recover::run(&args, printer),
         Command::Login(login_args) => login::run(login_args, &args.globals, printer),
         Command::Logout(logout_args) => login::logout(logout_args, &args.globals, printer),
-        Command::Reload => reload::run(printer),
+        Command::Reload => reload::run(args.globals, printer),
         Command::CopyConfig(args) => copy_config::run(&args, printer).map_err(CliError::daemon),
         Command::CheckDowngrade(args) => check_downgrade::run(&args, printer),
         Command::CheckConfig(args) => {

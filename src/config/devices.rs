@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use solder_base::input;
 use solder_device_logic::{Interlock, Level, Location};
+use solder_devices::pigpio::{PigpioSettings, double_inversion_warning};
 use solder_devices::{
     DeviceConfig, DeviceCounts, DeviceSettings, GpioBackend, HardwareKind, parse_line_name,
 };
@@ -84,10 +85,13 @@ fn devices(reader: &mut SettingsReader<'_>) -> Result<DevicesByName, ConfigError
         if devices.contains_key(&name) {
             return Err(section.error(DeviceTableError::DuplicateName { name }));
         }
+        reader.mistakes.extend(section.ambiguous_levels(&name));
+        reader.mistakes.extend(section.foreign_field(&name));
         devices.insert(name, device);
     }
 
     let warnings = &mut reader.warnings;
+    warnings.extend(reader.mistakes.iter().map(ToString::to_string));
     for (name, device) in &mut devices {
         round_up_levels(name, device, warnings);
     }
@@ -95,6 +99,7 @@ fn devices(reader: &mut SettingsReader<'_>) -> Result<DevicesByName, ConfigError
     unify_interlock_pauses(&mut devices, warnings);
     for section in &sections {
         warn_about_missing_units(section, warnings);
+        warn_about_padded_topics(section, warnings);
     }
 
     Ok(devices)
@@ -192,6 +197,37 @@ fn warn_about_missing_units(section: &Section<'_>, warnings: &mut Vec<String>) {
                 section.path.display(),
                 section.name
             ));
+        }
+    }
+}
+
+/// Warns about spaces or quotation marks around a topic, which are easy to paste by accident.
+fn warn_about_padded_topics(section: &Section<'_>, warnings: &mut Vec<String>) {
+    for key in ["topic", "availability"] {
+        let Some(FileEntry { text, .. }) = section.entry(key) else { continue };
+        if input::unquote(text) != text {
+            warnings.push(format!(
+                "device {}: the spaces or quotation marks around {text:?} are part of the topic",
+                section.name
+            ));
+        }
+    }
+}
+
+/// Warns about each active-low output on a GPIO line if pigpio clients can use this board's lines.
+pub(crate) fn warn_about_double_inversion(
+    reader: &mut SettingsReader<'_>,
+    board: &str,
+    settings: Option<&DeviceSettings>,
+    pigpio: &PigpioSettings,
+) {
+    if !pigpio.listen.iter().any(|(_, served)| served.as_ref().is_none_or(|name| name == board)) {
+        return;
+    }
+
+    for (name, device) in settings.iter().flat_map(|settings| &settings.devices) {
+        if device.is_output() && device.is_active_low && device.line.starts_with("GPIO") {
+            reader.warnings.push(double_inversion_warning(name));
         }
     }
 }

@@ -52,6 +52,7 @@ mod key;
 mod keys;
 mod member;
 mod member_options;
+mod mistakes;
 mod origin;
 mod peers;
 mod pieces;
@@ -85,6 +86,7 @@ pub use host::HostInfo;
 pub use key::{Handling, Key, KeySpec};
 pub use keys::KEYS;
 pub use member_options::member_options;
+pub use mistakes::SettingMistake;
 pub use origin::{Origin, SettingLocation};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
@@ -145,6 +147,12 @@ pub fn check_with_settings(
     let mut raw = RawSettings::merge(flags, host, &files_to_check(flags, host)?)?;
     raw.add_profile(host)?;
     let (mut settings, report) = resolve::settings(&raw, host)?;
+
+    // Such a device cannot work. The server still starts, for the sake of its other devices.
+    #[cfg(feature = "gpio")]
+    for section in raw.sections(TableKind::Device) {
+        section.reject_foreign_field()?;
+    }
 
     if let Some(program) = &settings.integrations.on_alert
         && let Err(error) = program.check()

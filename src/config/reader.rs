@@ -13,7 +13,7 @@ use toml::Value;
 
 use crate::error::{ConfigError, ValueError};
 use crate::raw::RawSettings;
-use crate::{HostInfo, Origin, SettingLocation};
+use crate::{HostInfo, Origin, SettingLocation, SettingMistake};
 
 const NANOS_PER_MILLISECOND: u32 = 1_000_000;
 
@@ -36,11 +36,18 @@ pub(crate) struct SettingsReader<'a> {
     pub(crate) host: &'a HostInfo,
     pub(crate) report: SettingsReport,
     pub(crate) warnings: Vec<String>,
+    pub(crate) mistakes: Vec<SettingMistake>,
 }
 
 impl<'a> SettingsReader<'a> {
     pub(crate) fn new(raw: &'a RawSettings, host: &'a HostInfo) -> SettingsReader<'a> {
-        SettingsReader { raw, host, report: SettingsReport::new(), warnings: raw.warnings.clone() }
+        SettingsReader {
+            raw,
+            host,
+            report: SettingsReport::new(),
+            warnings: raw.warnings.clone(),
+            mistakes: Vec::new(),
+        }
     }
 
     pub(crate) fn source(&self, key: &str) -> Origin {

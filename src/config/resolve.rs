@@ -66,6 +66,13 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     devices::require_broker_for_topics(reader)?;
     reader.warnings.extend(writers::warnings(reader.raw));
 
+    #[cfg(feature = "gpio")]
+    let devices = devices::settings(reader)?;
+    #[cfg(feature = "gpio")]
+    let pigpio = integrations::pigpio(reader)?;
+    #[cfg(feature = "gpio")]
+    devices::warn_about_double_inversion(reader, &name, devices.as_ref(), &pigpio);
+
     Ok(Settings {
         dialect: reader.raw.dialect,
         name,
@@ -81,14 +88,15 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
         board,
         services,
         #[cfg(feature = "gpio")]
-        devices: devices::settings(reader)?,
+        devices,
         integrations: IntegrationSettings {
             on_alert,
             #[cfg(feature = "gpio")]
-            pigpio: integrations::pigpio(reader)?,
+            pigpio,
             #[cfg(feature = "gpio")]
             mqtt: integrations::mqtt(reader)?,
         },
+        mistakes: reader.mistakes.clone(),
         // This field comes last, because reading the others can add warnings.
         warnings: reader.warnings.iter().map(|warning| logging::hide_secrets(warning)).collect(),
     })

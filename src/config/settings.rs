@@ -46,6 +46,8 @@ pub struct Settings {
     #[cfg(feature = "gpio")]
     pub devices: Option<DeviceSettings>,
     pub integrations: IntegrationSettings,
+    /// Each is also among the `warnings`.
+    pub mistakes: Vec<crate::SettingMistake>,
     /// Logged once logging has started.
     pub warnings: Vec<String>,
 }

@@ -98,6 +98,7 @@ impl Listeners {
         if let Some(running) = &config.reloadable {
             running.report_fallback(&status);
         }
+        super::warnings::report_mistakes(&settings, &member);
 
         let api = Api::new(member.clone(), options::api_options(&settings));
         let services =

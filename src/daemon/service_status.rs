@@ -12,7 +12,7 @@ use solder_cluster::member::Member;
 use super::notify;
 
 pub(super) struct ServiceStatus {
-    member: Member,
+    pub(super) member: Member,
     /// The start of the line. Until it is set, the line describes the startup.
     serving: OnceCell<String>,
     conditions: RefCell<Vec<Condition>>,

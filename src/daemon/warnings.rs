@@ -26,6 +26,22 @@ pub(super) fn startup_warnings(
     warnings.into_iter().flatten().collect()
 }
 
+/// Shows the mistakes in the device settings, or withdraws them. They have been logged already.
+pub(super) fn report_mistakes(settings: &Settings, member: &Member) {
+    let mistakes = &settings.mistakes;
+    if mistakes.is_empty() {
+        return member.health().clear(conditions::CONFIG_SUSPECT);
+    }
+
+    let problems: Vec<String> =
+        mistakes.iter().map(|it| format!("device {}: {}", it.device, it.problem)).collect();
+    let mut fixes: Vec<&str> = mistakes.iter().map(|it| it.fix.as_str()).collect();
+    fixes.dedup();
+
+    let fix = format!("{}. Then run `sudo solder reload`", fixes.join(", and "));
+    member.health().report(conditions::CONFIG_SUSPECT.with(problems.join("; "), fix));
+}
+
 /// Returns a warning if the config file or an environment variable sets `force-new-cluster`.
 fn force_new_cluster_warning(settings: &Settings) -> Option<Condition> {
     let source = settings.cluster.force_new_cluster_source.as_ref()?;

@@ -94,6 +94,11 @@ impl BoardList {
         self.protocol >= 1
     }
 
+    /// Boards before version 0.4.0 do not list `active_low`.
+    pub(crate) fn has_polarities(&self) -> bool {
+        self.protocol >= 6
+    }
+
     /// Boards before version 0.3.0 publish nothing while the store is full.
     pub fn reports_when_full(&self) -> bool {
         self.protocol >= 3

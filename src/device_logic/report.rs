@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{AutomationStatuses, Control, DEVICES, Number, NumberRange, Outcome, Trust};
+use super::{
+    AutomationStatuses, Control, DEVICES, DeviceState, Number, NumberRange, Outcome, Trust,
+};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
@@ -261,6 +263,9 @@ pub struct ListedDevice {
     /// The setting `max-age` of a switch with a topic. A number has it in `number`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub switch_max_age_ms: Option<u64>,
+    /// It has a topic and the setting `availability`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_availability: bool,
     /// The safe level of an output, unless that is "off".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub safe: String,
@@ -290,6 +295,13 @@ impl ListedDevice {
     pub(crate) fn set_point(&self, saved: Option<Number>) -> Option<Number> {
         let range = self.number.filter(NumberRange::is_set_point)?;
         saved.or(self.initial).filter(|&value| range.check(value).is_ok())
+    }
+
+    /// Tells whether it is a switch with a topic, and cannot notice that its sender has died.
+    pub(super) fn outlives_sender(&self) -> bool {
+        let is_topic_switch =
+            self.line.starts_with(DeviceState::MQTT_LINE_PREFIX) && !self.is_sensor();
+        is_topic_switch && !self.has_availability && self.switch_max_age_ms.is_none()
     }
 
     pub(super) fn device_kind(&self) -> DeviceKind {

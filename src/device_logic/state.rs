@@ -41,6 +41,9 @@ pub struct DeviceState {
     /// See `Report::unsubscribed`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unsubscribed: bool,
+    /// It is a switch with a topic, and has neither `availability` nor `max-age`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outlives_sender: bool,
     /// It is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
@@ -182,6 +185,7 @@ impl DeviceState {
             kind: listed.device_kind(),
             dims: listed.dims,
             momentary: listed.momentary,
+            outlives_sender: listed.outlives_sender(),
             counter: listed.counter,
             is_virtual: listed.is_virtual,
             number: listed.number,

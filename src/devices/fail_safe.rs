@@ -145,8 +145,11 @@ fn known_outputs(settings: &DeviceSettings, recorded: &LiveFile, data_dir: &Path
     // A recorded output that the config does not name is a free line that a command has made an
     // output. It has the default rules.
     let mut devices = BTreeMap::new();
-    for name in recorded.outputs.keys() {
-        devices.insert(name.clone(), DeviceConfig::free_line(name, LineMode::Output));
+    for (name, saved) in &recorded.outputs {
+        // A removed device can have the name of its line.
+        let is_active_low = saved.active_low == Some(true);
+        let line = DeviceConfig::free_line(name, LineMode::Output);
+        devices.insert(name.clone(), DeviceConfig { is_active_low, ..line });
     }
     devices.extend(settings.devices.clone());
 

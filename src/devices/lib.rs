@@ -50,7 +50,7 @@ mod rule_copy;
 mod settings;
 mod state_files;
 mod sync;
-mod temperature_unit;
+mod units;
 mod view;
 
 pub use solder_device_logic::{Bias, Command};

@@ -63,8 +63,7 @@ impl DeviceAgent {
                 Ok(NO_RESULT)
             }
             PinCall::Filter(line, microseconds) => {
-                self.set_debounce(line, Duration::from_micros(microseconds.into()))?;
-                Ok(NO_RESULT)
+                Ok(self.set_debounce(line, Duration::from_micros(microseconds.into()))?.into())
             }
             PinCall::Read(line) => Ok(self.read_line(line)?.into()),
             PinCall::Write(line, level) => {
@@ -126,12 +125,16 @@ impl DeviceAgent {
         })
     }
 
-    fn set_debounce(&mut self, line: u32, debounce: Duration) -> Result<(), PinError> {
+    /// Returns false unless the line is a free input.
+    fn set_debounce(&mut self, line: u32, debounce: Duration) -> Result<bool, PinError> {
+        let mut is_applied = false;
         self.configure_line(line, |device| {
             if !device.is_output() {
                 device.kind = HardwareKind::Input(debounce);
+                is_applied = true;
             }
-        })
+        })?;
+        Ok(is_applied)
     }
 
     /// Returns whether the line is on.

@@ -47,7 +47,7 @@ pub struct DeviceConfig {
     /// its output line if the config names one. For other kinds, it is the text to display instead
     /// of a line.
     pub line: String,
-    /// A low voltage is `on`. For an MQTT switch, `false` is.
+    /// A low voltage is `on`. For an LED, the brightness 0 is, and for an MQTT switch, `false`.
     pub is_active_low: bool,
     /// The line's pull resistor.
     pub bias: Bias,
@@ -151,7 +151,7 @@ impl DeviceConfig {
             HardwareKind::Sensor(sensor) => Role::Sensor(sensor.spec()),
             HardwareKind::Number(number) => Role::Number(number),
             HardwareKind::Mqtt(input) => match input.kind {
-                MqttInputKind::Number(number) => Role::Number(number),
+                MqttInputKind::Number(number) => Role::Number(number.spec),
                 MqttInputKind::Switch { .. } => Role::Input(self.bias),
             },
         };
@@ -187,12 +187,24 @@ impl DeviceConfig {
     pub fn unit(&self) -> &str {
         match (&self.kind, &self.counter) {
             (HardwareKind::Sensor(sensor), _) => &sensor.unit,
-            (HardwareKind::Number(number), _)
-            | (HardwareKind::Mqtt(MqttInput { kind: MqttInputKind::Number(number), .. }), _) => {
-                &number.unit
+            (HardwareKind::Number(number), _) => &number.unit,
+            (HardwareKind::Mqtt(MqttInput { kind: MqttInputKind::Number(number), .. }), _) => {
+                &number.spec.unit
             }
             (_, Some(counter)) => &counter.unit,
             _ => "",
+        }
+    }
+
+    /// Returns the scale and the offset that apply to the numbers from the hardware.
+    pub fn calibration(&self) -> (f64, f64) {
+        match (&self.kind, &self.counter) {
+            (HardwareKind::Sensor(sensor), _) => (sensor.scale, sensor.offset),
+            (HardwareKind::Mqtt(MqttInput { kind: MqttInputKind::Number(number), .. }), _) => {
+                (number.scale.0, number.offset.0)
+            }
+            (_, Some(counter)) => (counter.scale, counter.offset),
+            _ => (1.0, 0.0),
         }
     }
 

@@ -147,3 +147,66 @@ fn replace_asks_before_it_inverts_an_output_or_drops_a_safety_setting() {
     assert!(output.is_success(), "{output:?}");
     assert_contains(&output.stderr, "adds `active-low`");
 }
+
+#[test]
+fn refuses_a_voltage_as_the_level_of_an_active_low_output() {
+    let vent = "[devices.vent]\nline = 'GPIO6'\ninitial = 'high'\n";
+    let service = Service::stopped(free_address(), &format!("{BASE_CONFIG}{vent}{DEVICES}"));
+    let before = service.read("solder.toml");
+
+    for command in [
+        "edit pump --failsafe high",
+        "edit pump --initial LOW",
+        "edit vent --active-low",
+        "add led --led ACT --active-low --initial high",
+    ] {
+        assert_contains(&service.cli().fails(format!("gpio {command}")), "ambiguous");
+        assert_eq!(service.read("solder.toml"), before, "{command}");
+    }
+    service.cli().ok("gpio edit lamp --failsafe high");
+}
+
+#[test]
+fn a_field_of_another_tool_is_refused_with_the_right_spelling() {
+    let door = "mqtt = 'mqtt://127.0.0.1:1'\n[devices.door]\nvirtual = true\ntopic = 't'\n";
+    let service = Service::stopped(free_address(), &format!("{BASE_CONFIG}{door}"));
+    let fix = r#"write field = "contact""#;
+
+    assert_contains(&service.cli().fails("gpio edit door --field value_json.contact"), fix);
+
+    service.write("solder.toml", &format!("{BASE_CONFIG}{door}field = '$.contact'\n"));
+    let file = service.path("solder.toml");
+    assert_contains(&service.cli().fails(format!("check-config {}", file.display())), fix);
+}
+
+#[test]
+#[ignore = "slow"]
+fn asks_before_it_changes_what_the_numbers_in_rules_and_limits_mean() {
+    let service = start();
+    let cli = service.cli();
+    service.write("outside", "-10");
+    let sensor = format!("--sensor {}", service.path("outside").display());
+    cli.ok(format!("gpio add outside {sensor} --unit °C"));
+    cli.retry(
+        "gpio limit kitchen/pump --while 'kitchen/outside > 2°C' --while 'kitchen/button off'",
+    );
+    cli.ok("put devices/shed/heater/rule/frost 'on while kitchen/outside below 5'");
+    let before = service.read("conf.d/outside.toml");
+
+    for command in [
+        "edit outside --unit °F".to_owned(),
+        "edit outside --scale 1.8".to_owned(),
+        "edit outside --offset 32".to_owned(),
+        format!("add outside --replace {sensor} --unit °F"),
+    ] {
+        let screen = answer(&service, &format!("gpio {command}"), "n\n");
+        assert_contains(&screen, "kitchen/pump, limit: while kitchen/outside above 2");
+        assert_contains(&screen, "shed/heater, rule frost");
+        assert_eq!(service.read("conf.d/outside.toml"), before, "{command}");
+    }
+    assert_contains(&answer(&service, "gpio edit button --active-low", "n\n"), "kitchen/pump");
+
+    assert_eq!(cli.run("gpio edit outside --unit C --interval 2s").stderr, "");
+    let script = cli.run("gpio edit outside --unit °F");
+    assert!(script.is_success() && script.stderr.contains("kitchen/pump"), "{script:?}");
+}

@@ -58,6 +58,11 @@ fn rejects_invalid_settings_of_a_topic() {
         "topic = 'solder/hall/x'",
         "topic = 'solder-1a2b/hall/x/set'",
         "topic = t; field = ''",
+        "availability = t",
+        "topic = t; availability = 'tele/+/LWT'",
+        "topic = t; where = id",
+        "topic = t; where = 'id!=5'",
+        "topic = t; scale = 2",
         "topic = t; max-age = 0",
         "topic = t; direction = output",
         "topic = t; alert = true",
@@ -72,4 +77,28 @@ fn rejects_invalid_settings_of_a_topic() {
 
     let file = device_file(&format!("virtual = true; topic = {}", "t".repeat(257)));
     golden::assert_message("long topic", &file.error());
+}
+
+#[test]
+fn a_topic_is_used_as_it_is_written() {
+    let file =
+        device_file(r#"virtual = true; topic = "z/door "; availability = "'a'"; where = 'id = 7'"#);
+    let settings = file.settings();
+    let door = &settings.devices.unwrap().devices["x"];
+
+    assert_eq!(door.line, "mqtt z/door  where id=7");
+    assert_eq!(door.mqtt_input().unwrap().availability.as_deref(), Some("'a'"));
+    assert_eq!(settings.warnings.len(), 2, "{:?}", settings.warnings);
+}
+
+/// Version 0.5 has accepted such a field, so it must not keep the server from starting.
+#[test]
+fn a_field_of_another_tool_is_a_mistake_with_the_right_spelling() {
+    for (setting, fix) in [
+        ("field = '$.ENERGY.Power[1]'", r#"write field = "ENERGY.Power.1""#),
+        ("where = 'DS18B20#Id=0A'", r#"write where = "DS18B20.Id=0A""#),
+    ] {
+        let settings = device_file(&format!("virtual = true; topic = t; {setting}")).settings();
+        assert_eq!(settings.mistakes[0].fix, fix);
+    }
 }

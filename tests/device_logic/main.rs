@@ -10,7 +10,7 @@
 //! | [`reloads`] | Config reloads, in the same simulator |
 //! | [`stale_data`] | Outputs that depend on other boards, in the same simulator |
 //! | [`year`] | Schedules and a thermostat against a model, for a whole year |
-//! | [`single_board`] | Commands, wires and keys on one board, step by step |
+//! | [`single_board`] | Commands, wires and keys on one board, step by step. A simulator of MQTT senders |
 //! | [`board_pair`] | Automations, limits and overrides on two boards, step by step |
 //! | [`recipes`] | Each recipe of the manual, for a whole day |
 //! | [`calendar`] | The times at which schedules change |

@@ -1,7 +1,7 @@
 //! An oversized or invalid key affects only its own device or service, and `solder status` names
 //! it.
 
-use test_support::wait;
+use test_support::{assert_contains, wait};
 
 use super::fixture::server::{DeviceServer, NOON};
 use super::fixture::{input_config, output_config};
@@ -137,4 +137,20 @@ fn invalid_keys_of_a_service_do_not_affect_other_services() {
 
     board.cli.ok("del services/big services/n");
     board.cli.wait_for("status", |status| !status.contains("the key"));
+}
+
+#[test]
+fn a_put_to_the_state_of_a_device_is_rejected() {
+    let board = start();
+    board.wait_for_state("hall/lamp", "off");
+    let txn = |puts: &str| board.server.cli().stdin(format!("\n{puts}\n\n\n")).run("txn");
+
+    assert_contains(&board.cli.fails("put devices/hall/lamp on"), "devices/hall/lamp/set");
+    assert_eq!(board.http("PUT", "/kv/devices/hall/lamp", "on").status, 400);
+    assert_contains(&txn("put devices/hall/lamp on").stderr, "devices/hall/lamp/set");
+
+    // These are a mirror's write, and keys of other programs.
+    assert!(txn("put devices/hall/lamp on\nput solder/mirror/x y").is_success());
+    board.cli.ok("put devices/hall/printer on");
+    board.cli.ok("put devices/attic/lamp on");
 }

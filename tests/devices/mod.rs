@@ -24,6 +24,7 @@ mod numbers;
 mod offline_boards;
 mod overload;
 mod pigpio;
+mod polarity;
 mod recipes;
 mod reload;
 mod restart_loops;

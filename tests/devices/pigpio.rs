@@ -8,7 +8,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use test_support::server::free_address;
 use test_support::{Cluster, wait};
@@ -19,7 +19,8 @@ use super::fixture::pigpio::{
     PigpioClient, Report,
 };
 use super::fixture::{
-    read_device_info, restart_with_config, start_cluster, wait_for_key, wait_for_state,
+    input_config, output_config, read_device_info, restart_with_config, start_cluster,
+    wait_for_key, wait_for_state,
 };
 
 const CONFIG: &str = "
@@ -265,4 +266,44 @@ fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
     client.retry_write(LED, LOW);
     wait_for_state(&cluster, "m1/GPIO5", "off");
     assert_eq!(client.read(LED), LOW);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_glitch_filter_holds_back_the_changes_of_a_configured_or_remote_input() {
+    const BUTTON: u32 = 23;
+    const STEADY_TIME: Duration = Duration::from_millis(300);
+    let [local, remote] = [free_address(), free_address()];
+    let button = format!("gpio = 'simulated'\n{}", input_config("button", BUTTON));
+    let mut cluster = start_cluster(2, &format!("pigpio = '{local},{remote}=m1'\n{button}"));
+    restart_with_config(&mut cluster, 1, &button);
+
+    for (address, board) in [(local, "m0"), (remote, "m1")] {
+        wait_for_state(&cluster, &format!("{board}/button"), "off");
+        let mut client = PigpioClient::connect(address);
+        let mut reports = PigpioClient::connect(address);
+        let handle = reports.open_reports();
+        assert_eq!(client.read(BUTTON), LOW);
+        client.ok(SetGlitchFilter, BUTTON, STEADY_TIME.as_micros() as u32);
+        client.watch(handle, BUTTON);
+
+        let pressed_at = Instant::now();
+        cluster.put(0, &format!("devices/{board}/button/press"), "on");
+
+        assert_eq!(reports.next_report().levels, bit(BUTTON));
+        assert!(pressed_at.elapsed() >= STEADY_TIME, "{board}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn warns_about_an_active_low_output_of_this_or_another_board() {
+    let addresses = format!("{},{}=m1", free_address(), free_address());
+    let relay = format!("gpio = 'simulated'\n{}active-low = true", output_config("relay", LAMP));
+    let mut cluster = start_cluster(2, &format!("pigpio = '{addresses}'\n{relay}"));
+    restart_with_config(&mut cluster, 1, &relay);
+
+    cluster.wait_for_log(0, " relay is active-low");
+    cluster.wait_for_log(0, "m1/relay is active-low");
+    assert!(!cluster.server(1).log().contains("active_high"));
 }

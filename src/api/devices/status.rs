@@ -68,6 +68,13 @@ fn problem_condition(
             );
             conditions::LIMIT_UNKNOWN.with(details, fix)
         }
+        ControlProblem::LimitOutlivesSender(DeviceName { board, name }) => {
+            let fix = format!(
+                "on {board}, run `sudo solder gpio edit {} --availability TOPIC`, or set `max-age`",
+                shell_word(name)
+            );
+            conditions::RULE_SUSPECT.with(details, fix)
+        }
         ControlProblem::Broken(broken) => {
             let has_named_rules = state.is_some_and(|state| !state.rules.is_empty());
             conditions::AUTOMATION_BROKEN

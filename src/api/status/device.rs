@@ -131,7 +131,7 @@ fn hardware_condition(name: &str, state: &DeviceState, has_alarm: bool) -> Optio
         Some(DEVICE_FAILED.with(reason, "clear the cluster's alarm first"))
     } else if has_failed && state.has_topic() {
         let fix = "wait for the sensor's next message, or check the sensor, the broker, and the \
-                   device's `topic` and `field`";
+                   device's `topic` and other MQTT settings";
         Some(DEVICE_FAILED.with(reason, fix))
     } else if has_failed && state.is_virtual {
         Some(DEVICE_FAILED.with(reason, virtual_device_fix(name, state)))

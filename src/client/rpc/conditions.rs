@@ -137,6 +137,7 @@ codes! {
         THERMOSTAT_OVERRIDDEN = "thermostat-overridden",
         ALERT_FAILED = "alert-failed",
         CONFIG_INVALID = "config-invalid",
+        CONFIG_SUSPECT = "config-suspect",
         RELOAD_FAILED = "reload-failed",
         UNDER_VOLTAGE = "under-voltage",
         SERVICES_FILE_DAMAGED = "services-file-damaged",

@@ -19,15 +19,14 @@
 
 mod topic;
 mod virtual_device;
+mod voltage;
 
 use std::time::Duration;
 
 use solder_base::input;
 use solder_base::types::scaled_timeout;
 use solder_device_logic::controller::{CounterSpec, Role};
-use solder_device_logic::{
-    DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError, parse_level,
-};
+use solder_device_logic::{DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError};
 use solder_devices::mqtt::{classes, units_of};
 use solder_devices::{
     Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, PwmTarget, SensorConfig, SensorSource,
@@ -66,7 +65,7 @@ const KINDS: [Kind; 8] = [
         groups: &[&SWITCH_KEYS, &RULE_KEYS, &NUMBER_KEYS, &TOPIC_KEYS],
         parse: |table| table.virtual_device(),
     },
-    Kind { key: "led", groups: &[&RULE_KEYS], parse: |table| table.led() },
+    Kind { key: "led", groups: &[&["active-low"], &RULE_KEYS], parse: |table| table.led() },
     Kind { key: "pwm", groups: &[&PWM_KEYS, &RULE_KEYS], parse: |table| table.pwm_output() },
     Kind {
         key: "command",
@@ -306,6 +305,10 @@ impl Section<'_> {
         self.get(key, parse_number)
     }
 
+    fn is_active_low(&self) -> Result<bool, ConfigError> {
+        Ok(self.get("active-low", parse_bool)?.unwrap_or(false))
+    }
+
     /// Returns the first of `keys` that the table has.
     fn first_present(&self, keys: &[&'static str]) -> Option<&'static str> {
         keys.iter().copied().find(|key| self.entry(key).is_some())
@@ -395,10 +398,7 @@ impl Section<'_> {
         let pwm = self.pwm()?;
         let channel_name = pwm.target.to_string();
         let line = self.get("line", parse_line_name)?.unwrap_or(channel_name);
-        let is_active_low = self.get("active-low", parse_bool)?.unwrap_or(false);
-
-        let device = self.output(&line, HardwareKind::Pwm(pwm))?;
-        Ok(DeviceConfig { is_active_low, ..device })
+        self.output(&line, HardwareKind::Pwm(pwm))
     }
 
     fn program_output(&self) -> Result<DeviceConfig, ConfigError> {
@@ -417,7 +417,8 @@ impl Section<'_> {
     }
 
     fn output(&self, line: &str, kind: HardwareKind) -> Result<DeviceConfig, ConfigError> {
-        Ok(DeviceConfig { rules: self.rules()?, ..DeviceConfig::new(line, kind) })
+        let is_active_low = self.is_active_low()?;
+        Ok(DeviceConfig { is_active_low, rules: self.rules()?, ..DeviceConfig::new(line, kind) })
     }
 
     fn line(&self) -> Result<DeviceConfig, ConfigError> {
@@ -434,7 +435,7 @@ impl Section<'_> {
         };
 
         Ok(DeviceConfig {
-            is_active_low: self.get("active-low", parse_bool)?.unwrap_or(false),
+            is_active_low: self.is_active_low()?,
             bias: self.keyword("bias", &BIASES)?.unwrap_or_default(),
             ..device
         })
@@ -584,7 +585,7 @@ impl Section<'_> {
         let rules = OutputRules {
             failsafe: self.failsafe()?,
             interlock: self.interlock()?,
-            initial: self.get("initial", parse_level)?.unwrap_or(Level::OFF),
+            initial: self.get("initial", |text| self.level(text))?.unwrap_or(Level::OFF),
             is_restored: restore == Restore::Wanted,
             follows_rules: restore == Restore::Rules,
             longest_on: self.duration("longest-on")?,
@@ -604,13 +605,21 @@ impl Section<'_> {
     /// `failsafe-after`. With `never`, the level applies only when Solder stops or crashes.
     fn failsafe(&self) -> Result<Option<Failsafe>, ConfigError> {
         let after = self.get("failsafe-after", parse_failsafe_delay)?;
-        let level = self.get("failsafe", parse_failsafe_level)?.flatten();
+        let level = self.get("failsafe", |text| self.failsafe_level(text))?.flatten();
         if after.is_some() && level.is_none() {
             return Err(self.error(DeviceTableError::NoFailsafe));
         }
 
         let after = after.unwrap_or(Some(DEFAULT_FAILSAFE_AFTER));
         Ok(level.map(|level| Failsafe { level, after }))
+    }
+
+    /// Returns `None` for `hold`, which means that the output has no failsafe level.
+    fn failsafe_level(&self, text: &str) -> Result<Option<Level>, ValueError> {
+        if input::unquote(text).eq_ignore_ascii_case("hold") {
+            return Ok(None);
+        }
+        self.level(text).map(Some)
     }
 
     fn interlock(&self) -> Result<Option<Interlock>, ConfigError> {
@@ -654,12 +663,4 @@ fn parse_failsafe_delay(text: &str) -> Result<Option<Duration>, ValueError> {
         return Ok(None);
     }
     Ok(Some(input::parse_duration(text, input::SECOND)?))
-}
-
-/// Returns `None` for `hold`, which means that the output has no failsafe level.
-fn parse_failsafe_level(text: &str) -> Result<Option<Level>, ValueError> {
-    if input::unquote(text).eq_ignore_ascii_case("hold") {
-        return Ok(None);
-    }
-    Ok(Some(parse_level(text)?))
 }

@@ -5,21 +5,30 @@
 //! virtual = true
 //! topic = "zigbee2mqtt/front door"
 //! field = "contact"
+//! availability = "zigbee2mqtt/front door/availability"
 //! active-low = true
 //! ```
 
 use solder_base::input;
-use solder_devices::mqtt::{MqttInput, MqttInputKind, MqttNameError, check_field, check_topic};
+use solder_device_logic::Number;
+use solder_devices::mqtt::{
+    MessageFilter, MqttInput, MqttInputKind, MqttNameError, MqttNumber, check_field, check_topic,
+    respell_field,
+};
 use solder_devices::{DeviceConfig, HardwareKind};
 
 use super::virtual_device::NUMBER_KEYS;
 use super::{DIRECTIONS, DeviceTableError, Direction, RULE_KEYS};
 use crate::error::ConfigError;
 use crate::file::Section;
-use crate::reader::parse_bool;
+use crate::mistakes::SettingMistake;
 
 /// The keys that a virtual device can have only if it has the first of them.
-pub(super) const TOPIC_KEYS: [&str; 3] = ["topic", "field", "active-low"];
+pub(super) const TOPIC_KEYS: [&str; 7] =
+    ["topic", "field", "where", "availability", "active-low", "scale", "offset"];
+
+/// The keys that no other kind of device has.
+const MQTT_KEYS: [&str; 4] = ["topic", "field", "where", "availability"];
 
 /// What is wrong with the MQTT settings of a device.
 #[derive(Debug, thiserror::Error)]
@@ -50,12 +59,14 @@ pub enum TopicTableError {
     OutputKey { key: &'static str },
     #[error("`active-low` inverts a switch. Remove it from this number")]
     InvertedNumber,
+    #[error("{}. Fix: {}", .0.problem, .0.fix)]
+    ForeignField(SettingMistake),
 }
 
 impl Section<'_> {
     /// Rejects the MQTT settings of a device that has no use for them.
     pub(super) fn reject_topic_keys(&self, is_virtual: bool) -> Result<(), ConfigError> {
-        if !is_virtual && let Some(key) = self.first_present(&["topic", "field"]) {
+        if !is_virtual && let Some(key) = self.first_present(&MQTT_KEYS) {
             return Err(self.topic_error(key, TopicTableError::NotVirtual { key }));
         }
         if is_virtual
@@ -76,14 +87,15 @@ impl Section<'_> {
     }
 
     pub(super) fn topic_device(&self) -> Result<DeviceConfig, ConfigError> {
-        let topic = self.mqtt_name("topic", check_topic)?.unwrap_or_default();
-        let field = self.mqtt_name("field", check_field)?;
-        let is_active_low = self.get("active-low", parse_bool)?.unwrap_or(false);
+        let topic = self.topic("topic")?.unwrap_or_default();
+        let availability = self.topic("availability")?;
+        let field = self.field()?;
+        let filter = self.mqtt_value("where", MessageFilter::parse)?;
+        let is_active_low = self.is_active_low()?;
 
         // A switch can have `max-age` too.
-        let number_key =
-            NUMBER_KEYS.into_iter().find(|&key| key != "max-age" && self.entry(key).is_some());
-        let kind = match number_key {
+        let mut number_keys = NUMBER_KEYS.into_iter().chain(["scale", "offset"]);
+        let kind = match number_keys.find(|&key| key != "max-age" && self.entry(key).is_some()) {
             Some(_) if is_active_low => {
                 return Err(self.topic_error("active-low", TopicTableError::InvertedNumber));
             }
@@ -91,18 +103,21 @@ impl Section<'_> {
             None => self.topic_switch()?,
         };
 
-        let input = MqttInput { topic, field, kind };
+        let input = MqttInput { topic, field, filter, availability, kind };
         let line = input.line();
         Ok(DeviceConfig { is_active_low, ..DeviceConfig::new(&line, HardwareKind::Mqtt(input)) })
     }
 
     /// `key` is the setting that makes the device a number.
     fn topic_number(&self, key: &'static str) -> Result<MqttInputKind, ConfigError> {
-        let number = self.virtual_number(key)?;
-        if number.range.is_set_point() {
+        let spec = self.virtual_number(key)?;
+        if spec.range.is_set_point() {
             return Err(self.topic_error("topic", TopicTableError::NoMaxAge));
         }
-        Ok(MqttInputKind::Number(number))
+
+        let scale = Number(self.number("scale")?.unwrap_or(1.0));
+        let offset = Number(self.number("offset")?.unwrap_or(0.0));
+        Ok(MqttInputKind::Number(MqttNumber { spec, scale, offset }))
     }
 
     fn topic_switch(&self) -> Result<MqttInputKind, ConfigError> {
@@ -121,17 +136,53 @@ impl Section<'_> {
         Ok(MqttInputKind::Switch { max_age })
     }
 
-    fn mqtt_name(
+    /// Spaces and quotation marks are part of a topic, because a sensor's name can have them.
+    fn topic(&self, key: &'static str) -> Result<Option<String>, ConfigError> {
+        self.mqtt_value(key, |topic| check_topic(topic).map(|()| topic.to_owned()))
+    }
+
+    fn field(&self) -> Result<Option<String>, ConfigError> {
+        self.mqtt_value("field", |text| {
+            let field = input::unquote(text);
+            check_field(field).map(|()| field.to_owned())
+        })
+    }
+
+    /// Finds a field in the notation of another tool, which selects nothing in Solder.
+    pub(crate) fn foreign_field(&self, device: &str) -> Option<SettingMistake> {
+        let mistake = |key, typed: &str, corrected: String| SettingMistake {
+            device: device.to_owned(),
+            key,
+            problem: format!("{key} = {typed:?} is in the notation of another tool"),
+            fix: format!("write {key} = {corrected:?}"),
+        };
+
+        if let Ok(Some(field)) = self.field()
+            && let Some(corrected) = respell_field(&field)
+        {
+            return Some(mistake("field", &field, corrected));
+        }
+        let filter = MessageFilter::parse(self.text("where")?).ok()?;
+        let corrected = MessageFilter { field: respell_field(&filter.field)?, ..filter.clone() };
+        Some(mistake("where", &filter.to_string(), corrected.to_string()))
+    }
+
+    pub(crate) fn reject_foreign_field(&self) -> Result<(), ConfigError> {
+        match self.foreign_field(self.name) {
+            Some(mistake) => {
+                Err(self.topic_error(mistake.key, TopicTableError::ForeignField(mistake)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn mqtt_value<T>(
         &self,
         key: &'static str,
-        check: fn(&str) -> Result<(), MqttNameError>,
-    ) -> Result<Option<String>, ConfigError> {
-        let Some(name) = self.text(key).map(input::unquote) else { return Ok(None) };
-
-        match check(name) {
-            Ok(()) => Ok(Some(name.to_owned())),
-            Err(source) => Err(self.topic_error(key, TopicTableError::InvalidName { key, source })),
-        }
+        parse: impl Fn(&str) -> Result<T, MqttNameError>,
+    ) -> Result<Option<T>, ConfigError> {
+        let parsed = self.text(key).map(parse).transpose();
+        parsed.map_err(|source| self.topic_error(key, TopicTableError::InvalidName { key, source }))
     }
 
     fn topic_error(&self, key: &str, error: TopicTableError) -> ConfigError {

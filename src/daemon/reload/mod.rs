@@ -188,6 +188,7 @@ impl Reloader<'_> {
         for warning in &new.settings.warnings {
             log::warn!("{warning}");
         }
+        crate::warnings::report_mistakes(&new.settings, &self.status.member);
         self.config.sources = new.sources;
         self.config.fallback_reason = None;
         self.components.apply(new.settings, &mut changes).await;

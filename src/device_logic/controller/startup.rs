@@ -74,11 +74,17 @@ impl Controller {
             return;
         }
 
-        let newest = stored.or_newer(file, self.keys.device(name), &self.stamp);
+        let mut newest = stored.or_newer(file, self.keys.device(name), &self.stamp);
+        let is_inverted = device.discard_if_inverted(&mut newest, &self.keys);
         self.restore_guard(name, newest.state());
 
         let device = &mut self.devices[name];
         let keys = self.keys.device(name);
+        if is_inverted && let Some(output) = device.output_mut() {
+            // The guard file and the key `set` may have a level for the old polarity too.
+            output.cancel_return();
+            newest.skip_command_for_on(keys);
+        }
         let saved = device.with_pending_command(newest, keys);
         device.restore(saved, keys, &self.stamp);
         if is_lost {
@@ -121,7 +127,8 @@ impl Controller {
         let local_inputs: Vec<_> =
             output.inputs().filter(|input| input.board == self.config.board).cloned().collect();
 
-        let stored = device.stored_state(&self.keys);
+        let mut stored = device.stored_state(&self.keys);
+        device.discard_if_inverted(&mut stored, &self.keys);
         let is_newer = stored.is_newer_than(device.saved(), self.keys.device(name));
         let stored = stored.into_state();
         let highest_version =
@@ -183,6 +190,12 @@ impl Controller {
         for name in names {
             let keys = self.keys.device(&name);
             let Some(mode) = keys.line_mode() else { continue };
+
+            // The keys belong to a removed device that was named after its line. Its "off" would
+            // now be a low voltage, which runs its load.
+            if self.keys.was_active_low(&name, keys.saved()) == Some(true) {
+                continue;
+            }
 
             // The config may no longer allow it.
             _ = self.use_free_line(now, &name, mode);

@@ -8,6 +8,7 @@ use crate::wiring::{Inventory, WiringCheck, format_path};
 use crate::{
     Automation, AutomationError, Blocked, Combine, Control, DeviceKind, DeviceName, DeviceState,
     Feature, Form, KeyPart, Level, Limit, NumberRange, Orphan, Priority, Suspicion, WiringError,
+    inputs_of,
 };
 
 /// A problem with the control of an output. In the messages, "it" is the output.
@@ -20,6 +21,9 @@ pub enum ControlProblem {
     /// The rules want the output on, but this condition of its limit is unknown.
     #[display("its limit keeps it off, because the condition '{_0}' is unknown")]
     LimitUnknown(String),
+    /// See `DeviceState::outlives_sender`.
+    #[display("its limit reads {_0}, which keeps its last state if its MQTT sender dies")]
+    LimitOutlivesSender(DeviceName),
     Broken(BrokenAutomation),
     /// Like `Broken`, for the rule with this name.
     #[display("the rule {} {}", _0.escape_debug(), _1.predicate())]
@@ -129,7 +133,7 @@ impl DeviceRegistry {
             None => {}
         }
 
-        problems.extend(self.suspect_key(&state));
+        problems.extend(self.suspect_key(&state).or_else(|| self.limit_outlives_sender(&state)));
         if state.needs_combine() && self.supports(&output.board, Feature::Rules) {
             problems.push(ControlProblem::Uncombined);
         }
@@ -204,6 +208,12 @@ impl DeviceRegistry {
             let is_paused = Automation::parse(&part, value).is_ok_and(|it| it.is_paused);
             (!is_paused).then(|| ControlProblem::Suspect(part, Box::new(suspicion)))
         })
+    }
+
+    fn limit_outlives_sender(&self, state: &DeviceState) -> Option<ControlProblem> {
+        let mut inputs = inputs_of(&KeyPart::Limit, state.limit.as_ref()?).into_iter();
+        let switch = inputs.find(|input| self.state(input).is_some_and(|it| it.outlives_sender))?;
+        Some(ControlProblem::LimitOutlivesSender(switch))
     }
 
     fn check_stored_automation(

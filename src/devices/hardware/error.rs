@@ -12,7 +12,7 @@ use super::sensor_channels::SensorNameError;
 use super::sensor_ranges::ImpossibleValue;
 use crate::names::list_or;
 use crate::settings::PwmTarget;
-use crate::temperature_unit::WrongUnit;
+use crate::units::WrongUnit;
 
 /// Why the hardware of a device cannot be found, opened or driven.
 #[derive(Debug, thiserror::Error)]

@@ -12,10 +12,17 @@ use super::{HardwareError, OutputLine};
 pub(super) struct Led {
     brightness: PathBuf,
     max_brightness: u32,
+    /// The LED is lit at brightness 0, like `ACT` on a Raspberry Pi 5.
+    is_active_low: bool,
 }
 
 impl Led {
-    pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, HardwareError> {
+    pub(super) fn open(
+        sys: &Path,
+        name: &str,
+        is_active_low: bool,
+        level: Level,
+    ) -> Result<Led, HardwareError> {
         let dir = find_led(sys, name)?;
         let max_brightness = read_number(&dir.join("max_brightness"))?;
 
@@ -25,7 +32,7 @@ impl Led {
             write(&trigger, "none")?;
         }
 
-        let mut led = Led { brightness: dir.join("brightness"), max_brightness };
+        let mut led = Led { brightness: dir.join("brightness"), max_brightness, is_active_low };
         led.set(level).map_err(|error| write_error(&led.brightness, error))?;
         Ok(led)
     }
@@ -48,7 +55,10 @@ impl OutputLine for Led {
     fn set(&mut self, level: Level) -> io::Result<()> {
         // Round up, so that the LED is lit at every level except off.
         let millionths = u64::from(level.as_millionths()) * u64::from(self.max_brightness);
-        let brightness = millionths.div_ceil(u64::from(Level::ON.as_millionths()));
+        let steps = millionths.div_ceil(u64::from(Level::ON.as_millionths()));
+
+        let brightness =
+            if self.is_active_low { u64::from(self.max_brightness) - steps } else { steps };
         fs::write(&self.brightness, brightness.to_string())
     }
 
@@ -70,7 +80,7 @@ mod tests {
             ("class/leds/ACT/brightness", "255"),
         ]);
 
-        let mut led = Led::open(sys.path(), "ACT", Level::OFF).expect("the LED exists");
+        let mut led = Led::open(sys.path(), "ACT", false, Level::OFF).expect("the LED exists");
         assert_eq!(content(&sys, "class/leds/ACT/trigger"), "none");
         assert_eq!(content(&sys, "class/leds/ACT/brightness"), "0");
 
@@ -79,8 +89,22 @@ mod tests {
             assert_eq!(content(&sys, "class/leds/ACT/brightness"), brightness);
         }
 
-        let error = Led::open(sys.path(), "PWR", Level::OFF).err().expect("no such LED");
+        let error = Led::open(sys.path(), "PWR", false, Level::OFF).err().expect("no such LED");
         assert!(error.to_string().contains("This board has ACT"), "{error}");
+    }
+
+    #[test]
+    fn an_active_low_led_is_lit_at_brightness_zero() {
+        let sys = fake_sysfs(&[
+            ("class/leds/ACT/max_brightness", "255"),
+            ("class/leds/ACT/brightness", "0"),
+        ]);
+
+        let mut led = Led::open(sys.path(), "ACT", true, Level::OFF).expect("the LED exists");
+        assert_eq!(content(&sys, "class/leds/ACT/brightness"), "255");
+
+        led.set(Level::ON).expect("free space");
+        assert_eq!(content(&sys, "class/leds/ACT/brightness"), "0");
     }
 
     #[test]

@@ -37,6 +37,7 @@ pub(super) use self::sandbox::HiddenDir;
 pub(super) use self::sensor::SensorMemory;
 pub use self::sensor::{SensorConfig, SensorSource};
 pub use self::sensor_channels::{sensor_names, unit_of_sensor};
+pub(super) use self::sensor_number::parse_number;
 use self::simulated::{SimulatedChip, SimulatedDimmer};
 use super::settings::{DeviceConfig, GpioBackend, HardwareKind};
 
@@ -157,7 +158,9 @@ impl Hardware {
             (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => {
                 Box::new(SimulatedDimmer)
             }
-            (HardwareKind::Led(name), _) => Box::new(Led::open(sys, name, level)?),
+            (HardwareKind::Led(name), _) => {
+                Box::new(Led::open(sys, name, device.is_active_low, level)?)
+            }
             (HardwareKind::Pwm(pwm), Hardware::Kernel(pwm_chips)) => {
                 Box::new(pwm_chips.open(sys, pwm, device.is_active_low, level)?)
             }

@@ -19,7 +19,7 @@ use super::sensor_age::FileAge;
 use super::sensor_channels::{self, SensorChannel, SensorNameError};
 use super::sensor_file::{FILE_TIME_LIMIT, read_value};
 use super::sensor_number::parse_number;
-use crate::temperature_unit::TemperatureUnit;
+use crate::units::Unit;
 
 /// The result of one read, before the scale and the offset from the config apply.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,12 +28,12 @@ struct Measurement {
     raw: f64,
     /// The number with the kernel's scale and offset.
     scaled: f64,
-    /// The unit that followed the number, if it is that of a temperature.
-    unit: Option<TemperatureUnit>,
+    /// The unit that followed the number.
+    unit: Option<Unit>,
 }
 
 impl Measurement {
-    fn unscaled(raw: f64, unit: Option<TemperatureUnit>) -> Measurement {
+    fn unscaled(raw: f64, unit: Option<Unit>) -> Measurement {
         Measurement { raw, scaled: raw, unit }
     }
 }
@@ -163,7 +163,7 @@ impl SensorSource {
                 }
 
                 let number = parse_number(&output).map_err(SensorError::InvalidOutput)?;
-                Ok(Measurement::unscaled(number, TemperatureUnit::of(&output)))
+                Ok(Measurement::unscaled(number, Unit::of(&output)))
             }
         }
     }
@@ -187,7 +187,7 @@ fn read_scaled(
 ) -> Result<Measurement, SensorError> {
     let Some(channel) = named_channel(file)? else {
         let (raw, unit) = read_value(file, previous)?;
-        if let Some(channel) = sensor_channels::of_file(file) {
+        if let Some(channel) = sensor_channels::of_file(Path::new(SYSFS_ROOT), file) {
             check_range(&channel, raw)?;
         }
         return Ok(Measurement::unscaled(raw, unit));
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_output_of_a_program_is_parsed_like_a_file() {
-        let expected = Measurement::unscaled(21.5, Some(TemperatureUnit::Celsius));
+        let expected = Measurement::unscaled(21.5, Unit::of("°C"));
         assert_eq!(read_script("echo 21,5 °C").unwrap(), expected);
 
         let error = read_script("echo nan").unwrap_err();

@@ -12,6 +12,9 @@
 //! Paths are relative to `/sys`. IIO (Industrial I/O) and hwmon are the kernel's two subsystems for
 //! sensor chips. A *channel* is one value that a chip measures. An I2C chip has the name of its
 //! model, such as `ads1115`, but the name from its driver, such as `ads1015`, works too.
+//!
+//! The driver `iio_hwmon` repeats the channels of an IIO chip as an hwmon chip. The Raspberry Pi's
+//! overlay for the DHT11 adds it, so that sensor is both `dht11` and `iio_hwmon`.
 
 use std::path::{Path, PathBuf};
 
@@ -151,8 +154,15 @@ pub(super) struct SensorChannel {
     offset: f64,
     scale: f64,
     quirk: UnitQuirk,
-    /// The model of an IIO or hwmon chip, and what the channel measures.
-    chip: Option<(String, &'static Quantity)>,
+    chip: Option<ChannelSource>,
+}
+
+/// The IIO or hwmon chip that measures a channel.
+#[derive(Clone, Debug, PartialEq)]
+struct ChannelSource {
+    model: String,
+    address: String,
+    quantity: &'static Quantity,
 }
 
 impl SensorChannel {
@@ -179,10 +189,33 @@ impl SensorChannel {
 
     /// Rejects a number from the file that the chip cannot have measured.
     pub(super) fn check(&self, number: f64) -> Result<(), ImpossibleValue> {
-        let Some((model, quantity)) = &self.chip else { return Ok(()) };
+        let Some(ChannelSource { model, quantity, .. }) = &self.chip else { return Ok(()) };
 
         let value = (number + self.offset) * self.scale * self.quirk.correction(number);
         check_chip(model, quantity.name, value, quantity.unit)
+    }
+
+    /// If this channel repeats an IIO channel, gives it the range of the chip that measures it. That
+    /// is the chip with the same address, or else the only model that measures this quantity.
+    fn with_original_chip(mut self, sys: &Path) -> SensorChannel {
+        let is_repeater = |chip: &&ChannelSource| chip.model.replace('-', "_") == "iio_hwmon";
+        let Some(repeater) = self.chip.as_ref().filter(is_repeater) else { return self };
+
+        let mut originals: Vec<ChannelSource> = chip_channels(sys, Subsystem::Iio)
+            .into_iter()
+            .filter_map(|channel| channel.chip.filter(|chip| chip.quantity == repeater.quantity))
+            .collect();
+        let has_same_address =
+            |chip: &ChannelSource| unit_address(&chip.address) == unit_address(&repeater.address);
+        if originals.iter().any(has_same_address) {
+            originals.retain(has_same_address);
+        }
+
+        originals.dedup_by(|next, previous| next.model == previous.model);
+        if originals.len() == 1 {
+            self.chip = originals.pop();
+        }
+        self
     }
 
     fn has_name(&self, name: &str) -> bool {
@@ -212,7 +245,7 @@ pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, SensorNameEr
     let channels = list_channels(sys);
     let matches: Vec<_> = channels.iter().filter(|channel| channel.has_name(name)).collect();
     if let [channel] = matches[..] {
-        return Ok(channel.clone());
+        return Ok(channel.clone().with_original_chip(sys));
     }
 
     let name = name.to_owned();
@@ -225,14 +258,15 @@ pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, SensorNameEr
 }
 
 /// Returns the channel of an IIO or hwmon chip that has its value in this file.
-pub(super) fn of_file(file: &Path) -> Option<SensorChannel> {
+pub(super) fn of_file(sys: &Path, file: &Path) -> Option<SensorChannel> {
     let file = file.canonicalize().ok()?;
     let dir = file.parent().filter(|dir| dir.join("name").is_file())?;
 
     let chip = SensorChip::identify(dir.to_owned());
     let mut channels = chip.channels(Subsystem::Iio);
     channels.extend(chip.channels(Subsystem::Hwmon));
-    channels.into_iter().find(|channel| channel.file == file)
+    let channel = channels.into_iter().find(|channel| channel.file == file)?;
+    Some(channel.with_original_chip(sys))
 }
 
 /// The first unique name of each channel.
@@ -265,12 +299,14 @@ fn list_channels(sys: &Path) -> Vec<SensorChannel> {
         channels.push(SensorChannel::thermometer("cpu/temperature".to_owned(), file));
     }
 
-    for subsystem in [Subsystem::Iio, Subsystem::Hwmon] {
-        for (_, dir) in list_dir(&sys.join(subsystem.dir())) {
-            channels.extend(SensorChip::identify(dir).channels(subsystem));
-        }
-    }
+    channels.extend(chip_channels(sys, Subsystem::Iio));
+    channels.extend(chip_channels(sys, Subsystem::Hwmon));
     channels
+}
+
+fn chip_channels(sys: &Path, subsystem: Subsystem) -> Vec<SensorChannel> {
+    let dirs = list_dir(&sys.join(subsystem.dir())).into_iter();
+    dirs.flat_map(|(_, dir)| SensorChip::identify(dir).channels(subsystem)).collect()
 }
 
 /// Looks for the processor among the thermal zones, and then among the hwmon chips.
@@ -324,6 +360,12 @@ impl SensorChip {
         if model.is_empty() || !is_i2c_address(&address) {
             model.clone_from(&name);
         }
+        // Newer kernels write `4.dht11` instead of `dht11@4`.
+        if let Some((number, driver)) = name.split_once('.')
+            && u32::from_str_radix(number, 16).is_ok()
+        {
+            driver.clone_into(&mut model);
+        }
         SensorChip { dir, model, name, address }
     }
 
@@ -373,7 +415,11 @@ impl SensorChip {
             offset: 0.0,
             scale: factor,
             quirk: UnitQuirk::of_processed(&self.model, quantity.name),
-            chip: Some((self.model.clone(), quantity)),
+            chip: Some(ChannelSource {
+                model: self.model.clone(),
+                address: self.address.clone(),
+                quantity,
+            }),
         };
         if is_raw {
             let scale = self.calibration(stem, prefix, "scale");
@@ -408,6 +454,13 @@ impl SensorChip {
         };
         read(stem).or_else(|| read(prefix))
     }
+}
+
+/// Returns the `4` of a device that the device tree calls `iio-hwmon@4`, and the kernel perhaps
+/// `4.iio-hwmon`.
+fn unit_address(name: &str) -> &str {
+    let after_name = name.rsplit('@').next().unwrap_or(name);
+    after_name.split('.').next().unwrap_or(after_name)
 }
 
 /// Recognizes a bus number with a hexadecimal address, such as `1-004a`.
@@ -608,9 +661,30 @@ mod tests {
             add_i2c_chip(&sys, "1-0040", model, &[("name", model), (file, "0")]);
 
             let by_name = find(sys.path(), name).unwrap();
-            for channel in [of_file(&by_name.file).unwrap(), by_name] {
+            for channel in [of_file(sys.path(), &by_name.file).unwrap(), by_name] {
                 assert_eq!(channel.check(possible), Ok(()), "{name}");
                 assert!(channel.check(impossible).is_err(), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn knows_the_range_of_a_dht_under_each_name_from_the_kernel() {
+        for (iio_name, hwmon_name) in [("dht11@4", "iio_hwmon@4"), ("4.dht11", "iio_hwmon")] {
+            let sys = TempDir::new().expect("a temporary directory");
+            let dht =
+                [("name", iio_name), ("in_temp_input", "0"), ("in_humidityrelative_input", "0")];
+            add(&sys, "bus/iio/devices", iio_name, "iio:device0", &dht);
+            let repeater = [("name", hwmon_name), ("temp1_input", "0"), ("humidity1_input", "0")];
+            add(&sys, "class/hwmon", "iio-hwmon@4", "hwmon1", &repeater);
+            bme280(&sys, "iio:device1", "1-0076", "0");
+
+            for name in ["dht11/temperature", "iio_hwmon/temperature", "iio_hwmon/humidity"] {
+                let by_name = find(sys.path(), name).unwrap();
+                for channel in [of_file(sys.path(), &by_name.file).unwrap(), by_name] {
+                    assert_eq!(channel.check(50_000.0), Ok(()), "{name} of {iio_name}");
+                    assert!(channel.check(3_276_800.0).is_err(), "{name} of {iio_name}");
+                }
             }
         }
     }

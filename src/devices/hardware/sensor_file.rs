@@ -23,7 +23,7 @@ use super::error::{FileProblem, SensorError};
 use super::sandbox::HiddenDir;
 use super::sensor_number::parse_number;
 use super::sensor_ranges::check_one_wire;
-use crate::temperature_unit::TemperatureUnit;
+use crate::units::Unit;
 
 /// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each
 /// thermometer.
@@ -54,14 +54,13 @@ const POWER_ON_VALUE: f64 = 85_000.0;
 /// contact.
 const POWER_ON_MARGIN: f64 = 10_000.0;
 
-/// Reads the number in a file, and its unit if that is a temperature. `previous` is the number of
-/// the previous read.
+/// Reads the number in a file, and its unit. `previous` is the number of the previous read.
 pub(super) fn read_value(
     file: &Path,
     previous: Option<f64>,
-) -> Result<(f64, Option<TemperatureUnit>), SensorError> {
+) -> Result<(f64, Option<Unit>), SensorError> {
     let result = match read_text(file) {
-        Ok(text) => parse(file, &text, previous).map(|number| (number, TemperatureUnit::of(&text))),
+        Ok(text) => parse(file, &text, previous).map(|number| (number, Unit::of(&text))),
         Err(error) => Err(explain_failed_read(file, error)),
     };
     result.map_err(|problem| SensorError::File { path: file.to_owned(), problem })

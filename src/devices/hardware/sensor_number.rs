@@ -14,7 +14,7 @@ const UNIT_CHARS_MAX: usize = 8;
 const EXCERPT_CHARS_MAX: usize = 60;
 
 /// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`.
-pub(super) fn parse_number(text: &str) -> Result<f64, InvalidNumber> {
+pub(crate) fn parse_number(text: &str) -> Result<f64, InvalidNumber> {
     let text = input::unquote(text);
     if text.starts_with('{') {
         return Err(InvalidNumber::Json);

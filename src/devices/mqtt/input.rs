@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_device_logic::DeviceState;
+use solder_base::input;
 use solder_device_logic::controller::{NumberSpec, TopicSpec};
+use solder_device_logic::{DeviceState, Number};
 
 use super::prefix_claim::is_prefix;
 use super::topics::is_forbidden;
@@ -20,35 +21,74 @@ pub struct MqttInput {
     pub topic: String,
     /// The path to the value in a JSON payload. `None`: the payload is the value.
     pub field: Option<String>,
+    pub filter: Option<MessageFilter>,
+    /// The topic on which the sender is announced as online or offline.
+    pub availability: Option<String>,
     pub kind: MqttInputKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MqttInputKind {
-    Number(NumberSpec),
+    Number(MqttNumber),
     Switch { max_age: Option<Duration> },
+}
+
+/// The device's value is the published number times `scale`, plus `offset`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MqttNumber {
+    pub spec: NumberSpec,
+    pub scale: Number,
+    pub offset: Number,
+}
+
+/// The setting `where`: only a message that has this value in this field is for the device.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{field}={value}")]
+pub struct MessageFilter {
+    pub field: String,
+    pub value: String,
+}
+
+impl MessageFilter {
+    /// Parses `FIELD=VALUE`.
+    pub fn parse(text: &str) -> Result<MessageFilter, MqttNameError> {
+        check_field(text)?;
+        let (field, value) = text.split_once('=').ok_or(MqttNameError::NotAFilter)?;
+        let (field, value) = (input::unquote(field), input::unquote(value));
+
+        let is_other_operator = field.ends_with(['!', '<', '>']) || value.starts_with('=');
+        if field.is_empty() || value.is_empty() || is_other_operator {
+            return Err(MqttNameError::NotAFilter);
+        }
+        Ok(MessageFilter { field: field.to_owned(), value: value.to_owned() })
+    }
 }
 
 impl MqttInput {
     /// Returns the text to display instead of a line. It also identifies a renamed device.
     pub fn line(&self) -> String {
-        let prefix = DeviceState::MQTT_LINE_PREFIX;
-        match &self.field {
-            Some(field) => format!("{prefix}{} {field}", self.topic),
-            None => format!("{prefix}{}", self.topic),
+        let mut line = format!("{}{}", DeviceState::MQTT_LINE_PREFIX, self.topic);
+        if let Some(field) = &self.field {
+            line += &format!(" {field}");
         }
+        if let Some(filter) = &self.filter {
+            line += &format!(" where {filter}");
+        }
+        line
     }
 
     pub(crate) fn topic_spec(&self) -> TopicSpec {
         let max_age = match &self.kind {
-            MqttInputKind::Number(number) => number.range.max_age_ms.map(Duration::from_millis),
+            MqttInputKind::Number(number) => {
+                number.spec.range.max_age_ms.map(Duration::from_millis)
+            }
             MqttInputKind::Switch { max_age } => *max_age,
         };
-        TopicSpec { name: self.topic.clone(), max_age }
+        TopicSpec { name: self.topic.clone(), max_age, availability: self.availability.clone() }
     }
 }
 
-/// What is wrong with the value of `topic` or `field`.
+/// What is wrong with a topic, a field or a filter.
 #[derive(Debug, thiserror::Error)]
 pub enum MqttNameError {
     #[error("empty")]
@@ -64,6 +104,8 @@ pub enum MqttNameError {
          name the other device in a rule"
     )]
     OwnTopic { prefix: String },
+    #[error("expected FIELD=VALUE. Example: where = \"id=42\"")]
+    NotAFilter,
 }
 
 /// Checks a topic. A broker would close the connection that all devices share because of an invalid

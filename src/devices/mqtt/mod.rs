@@ -24,13 +24,16 @@ mod connector;
 mod discovery;
 mod election;
 mod error;
+mod field;
 mod identifiers;
 mod inbox;
 mod input;
+mod lenient_json;
 mod payload;
 mod prefix_claim;
 mod publisher;
 mod reconciler;
+mod sender;
 mod session;
 mod subscriber;
 mod topics;
@@ -50,8 +53,11 @@ use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 pub use self::classes::{classes, units_of};
 use self::connector::Retries;
 use self::error::SessionError;
+pub use self::field::respell_field;
+pub use self::inbox::{DeviceUpdates, Inbox, TopicMessage};
 pub use self::input::{
-    MqttInput, MqttInputKind, MqttInputs, MqttNameError, check_field, check_topic,
+    MessageFilter, MqttInput, MqttInputKind, MqttInputs, MqttNameError, MqttNumber, check_field,
+    check_topic,
 };
 use self::publisher::MqttPublisher;
 pub use self::subscriber::subscribe;

@@ -8,9 +8,7 @@
 //! publisher's election. It reads messages as fast as they come, and `inbox` limits what the agent
 //! gets. Otherwise a flood on one topic would delay the others.
 //!
-//! Retained messages are ignored, because their age is unknown. Availability topics are not read,
-//! so only `max-age` reveals a dead sensor. A broker drops messages that the board reads too
-//! slowly.
+//! The inbox decides what a message means. A broker drops messages that the board reads too slowly.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -21,16 +19,17 @@ use futures_lite::future::or;
 use smol::channel::Receiver;
 use solder_base::signal::{returning, sleep_until};
 use solder_device_logic::EffectError;
-use solder_device_logic::controller::NoValue;
+use solder_device_logic::controller::{NoValue, TopicValue};
 
 use super::Broker;
 use super::connector::{Connector, Retries};
 use super::error::SessionError;
-use super::inbox::Inbox;
+use super::inbox::{DeviceUpdates, Inbox, TopicMessage};
 use super::input::{MqttInputs, NAME_BYTES_MAX};
 use super::payload::PAYLOAD_BYTES_MAX;
-use super::session::{BrokerSession, SessionInput};
+use super::session::{BrokerSession, PROBE_INTERVAL, SessionInput};
 use crate::AgentHandle;
+use crate::agent::DeviceAgent;
 
 /// The longest pause before reconnecting. It is short, because messages are lost in the meantime.
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -50,8 +49,8 @@ pub async fn subscribe(
     inputs: MqttInputs,
     reloads: Receiver<MqttInputs>,
 ) {
-    let inbox = Inbox::new(agent, inputs);
-    let mut subscriber = Subscriber { connector: Connector::new(broker), inbox, reloads };
+    let inbox = Inbox::new(inputs, Instant::now());
+    let mut subscriber = Subscriber { agent, connector: Connector::new(broker), inbox, reloads };
     subscriber.announce(NoValue::Connecting).await;
 
     let mut retries = Retries::new(RETRY_MAX);
@@ -71,6 +70,7 @@ pub async fn subscribe(
 }
 
 struct Subscriber {
+    agent: AgentHandle,
     connector: Connector,
     inbox: Inbox,
     reloads: Receiver<MqttInputs>,
@@ -86,11 +86,23 @@ impl Subscriber {
     /// Tells all devices why the board is not subscribed.
     async fn announce(&mut self, cause: NoValue) {
         if let Ok(inputs) = self.reloads.try_recv() {
-            self.inbox.replace_inputs(inputs).await;
+            self.inbox.replace_inputs(inputs);
         }
 
-        self.inbox.push_to_all(&cause);
-        self.inbox.deliver().await;
+        self.inbox.unsubscribed(Instant::now(), &cause);
+        self.deliver().await;
+    }
+
+    /// Waits until the agent has handled the updates that are due.
+    async fn deliver(&mut self) {
+        let batch = self.inbox.take_batch(Instant::now());
+        let apply = move |agent: &mut DeviceAgent, _| {
+            for updates in batch {
+                agent.apply_updates(updates);
+            }
+        };
+        self.agent.call(apply).await;
+        self.inbox.delivered(Instant::now());
     }
 
     /// Receives messages until the connection fails.
@@ -116,7 +128,11 @@ impl Subscriber {
             }
 
             if self.inbox.due_at().is_some_and(|at| at <= Instant::now()) {
-                self.inbox.deliver().await;
+                let topics = self.inbox.take_retained_requests(Instant::now());
+                if !topics.is_empty() {
+                    session.subscribe(&topics).await?;
+                }
+                self.deliver().await;
             }
         }
     }
@@ -145,7 +161,7 @@ impl Subscriber {
         inputs: MqttInputs,
     ) -> Result<(), SessionError> {
         let mut unused = self.inbox.topics();
-        self.inbox.replace_inputs(inputs).await;
+        self.inbox.replace_inputs(inputs);
 
         let topics = self.inbox.topics();
         unused.retain(|topic| !topics.contains(topic));
@@ -156,18 +172,48 @@ impl Subscriber {
     }
 
     fn take_received(&mut self, session: &mut BrokerSession) {
+        let now = Instant::now();
         for (topic, is_granted) in session.take_subscription_results() {
-            let cause = if is_granted {
-                NoValue::NoMessage
-            } else {
-                let error = "the broker does not let the user in `mqtt` subscribe to it";
-                NoValue::Unsubscribed(EffectError::new(error))
-            };
-            self.inbox.push_to_topic(&topic, &cause);
+            self.inbox.subscribed(now, &topic, is_granted);
         }
 
         for message in session.take_received() {
-            self.inbox.push_message(&message);
+            let message = TopicMessage {
+                topic: &message.topic,
+                payload: &message.payload,
+                is_retained: message.is_retained,
+                // Even a prompt message follows the last ping by up to one interval. Only the time
+                // beyond that is a delay.
+                sent_at: now.min(message.not_before + PROBE_INTERVAL),
+            };
+            self.inbox.receive(now, &message);
+        }
+    }
+}
+
+impl DeviceAgent {
+    fn apply_updates(&mut self, DeviceUpdates { name, input, updates }: DeviceUpdates) {
+        // A reload reaches the agent before it reaches the subscriber.
+        let Some(device) = self.devices.get(&name) else { return };
+        if device.mqtt_input() != Some(&input) {
+            return;
+        }
+        let is_inverted = device.is_active_low;
+
+        for (index, update) in updates.into_iter().enumerate() {
+            // Rules and limits must see the previous update before this one replaces it.
+            if index > 0 {
+                self.run_controller();
+            }
+
+            let result = update.result.map(|value| match value {
+                TopicValue::Switch(is_on) => TopicValue::Switch(is_on != is_inverted),
+                TopicValue::RetainedSwitch(is_on) => {
+                    TopicValue::RetainedSwitch(is_on != is_inverted)
+                }
+                TopicValue::Number(_) => value,
+            });
+            self.controller.topic_changed(self.now(), &name, result, update.sent_at.elapsed());
         }
     }
 }

@@ -15,6 +15,7 @@
 //!   smuggling a command inside another protocol, such as HTTP.
 //! - pigpiod's file and shell commands are never served.
 
+mod glitch;
 mod notifier;
 mod pins;
 mod protocol;
@@ -58,6 +59,15 @@ pub struct PigpioSettings {
 pub struct PigpioBindError {
     address: SocketAddr,
     source: io::Error,
+}
+
+/// pigpiod writes voltages, so programs for an active-low relay invert their values themselves.
+pub fn double_inversion_warning(output: &str) -> String {
+    format!(
+        "{output} is active-low, and pigpio clients write 1 for on. With gpiozero's \
+         active_high=False, off() would switch it on. Write active_high=True, and do not invert it \
+         in any other program"
+    )
 }
 
 pub fn bind(address: SocketAddr) -> Result<TcpListener, PigpioBindError> {

@@ -20,6 +20,7 @@ use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::{Signal, returning, sleep_until};
 
+use super::glitch::GlitchFilters;
 use super::protocol::{Notification, has_line};
 use crate::LevelMask;
 
@@ -50,7 +51,9 @@ pub(super) struct Notifier {
 
 #[derive(Default)]
 struct NotifierState {
+    /// The levels that have passed the `filters`.
     levels: LevelMask,
+    filters: GlitchFilters,
     handles: BTreeMap<u32, NotifyHandle>,
     /// By line number. A watchdog sends a report whenever its line has not changed for its timeout.
     watchdogs: BTreeMap<u32, Watchdog>,
@@ -192,6 +195,11 @@ impl Notifier {
         self.reschedule.notify();
     }
 
+    /// Sets the glitch filter of a line. A time of zero removes it.
+    pub(super) fn set_glitch_filter(&self, line: u32, steady_time: Duration) {
+        self.state.borrow_mut().filters.set(line, steady_time);
+    }
+
     /// Returns the number of changes of lines that a client compares but does not watch yet.
     pub(super) fn unwatched_changes(&self) -> u64 {
         self.state.borrow().unwatched_changes
@@ -229,25 +237,45 @@ impl Notifier {
                     self.flush();
                 }
                 Some(Err(_)) => return,
-                None => self.send_due(),
+                None => {
+                    self.release_steady_changes(Instant::now());
+                    self.flush();
+                    self.send_due();
+                }
             }
         }
     }
 
-    /// Returns when the next watchdog or keep-alive report is due.
+    /// Returns when the next filtered change, watchdog report or keep-alive report is due.
     fn next_deadline(&self) -> Option<Instant> {
         let state = self.state.borrow();
         let keep_alives = state.handles.values().filter_map(NotifyHandle::keep_alive_deadline);
         let watchdogs = state.watchdogs.values().map(Watchdog::deadline);
 
-        keep_alives.chain(watchdogs).min()
+        keep_alives.chain(watchdogs).chain(state.filters.next_release()).min()
+    }
+
+    /// Passes new levels through the glitch filters.
+    fn apply_levels(&self, raw: LevelMask) {
+        let now = Instant::now();
+        self.release_steady_changes(now);
+
+        let levels = self.state.borrow_mut().filters.update(now, raw);
+        self.report_levels(now, levels);
+        if levels != raw {
+            self.reschedule.notify();
+        }
+    }
+
+    fn release_steady_changes(&self, now: Instant) {
+        let levels = self.state.borrow_mut().filters.release(now);
+        self.report_levels(now, levels);
     }
 
     /// Records new levels, and restarts the watchdogs of the changed lines. A client that watches a
     /// changed line gets a report now. A client that only compares it is marked `Outdated`, and
     /// gets a report from `flush`.
-    fn apply_levels(&self, levels: LevelMask) {
-        let now = Instant::now();
+    fn report_levels(&self, now: Instant, levels: LevelMask) {
         let report = Notification { flags: Notification::LEVELS, tick: self.tick(), levels };
 
         let state = &mut *self.state.borrow_mut();

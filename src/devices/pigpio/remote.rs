@@ -21,6 +21,7 @@ use solder_cluster::member::into_events;
 use solder_device_logic::{Action, DEVICES, DeviceName, KeyPart, Level, Report, parse_level};
 use solder_raft_store::store::{RecordRef, RevRecord};
 
+use super::double_inversion_warning;
 use super::notifier::CHANGES_MAX;
 use crate::{
     Bias, Command, CommandError, CommandRequest, CommandSender, LevelMask, PinCall, PinError,
@@ -62,6 +63,7 @@ struct RemoteLine {
     name: String,
     is_output: bool,
     is_on: bool,
+    is_inverted_output: bool,
     /// The revision of the report that this state comes from.
     revision: Revision,
 }
@@ -112,7 +114,7 @@ impl RemoteBoard {
             PinCall::MakeInput(line) => self.make_input(line).await,
             PinCall::MakeOutput(line) => self.make_output(line).await,
             PinCall::Pull(line, bias) => self.set_pull(line, bias).await,
-            // The other board's config determines the debounce time.
+            // The other board's config determines the debounce time, so the caller must filter.
             PinCall::Filter(line, _) => match self.cached(line) {
                 Some(_) => Ok(0),
                 None => Err(PinError::NoSuchLine),
@@ -355,7 +357,15 @@ impl RemoteBoard {
         }
 
         let is_output = report.device.is_output();
-        let reported = RemoteLine { name: device.name, is_output, is_on: level.is_on(), revision };
+        let is_inverted_output = is_output && report.device.active_low;
+        if is_inverted_output && !self.cached(line).is_some_and(|cached| cached.is_inverted_output)
+        {
+            log::warn!("{}", double_inversion_warning(&device.to_string()));
+        }
+
+        let is_on = level.is_on();
+        let reported =
+            RemoteLine { name: device.name, is_output, is_on, is_inverted_output, revision };
         self.lines.borrow_mut().insert(line, reported);
     }
 }

@@ -248,7 +248,7 @@ impl PigpioServer {
             Opcode::SetGlitchFilter | Opcode::SetNoiseFilter if p2 > FILTER_US_MAX => {
                 Err(errors::BAD_FILTER)
             }
-            Opcode::SetGlitchFilter => self.call_pin(PinCall::Filter(p1, p2)).await,
+            Opcode::SetGlitchFilter => self.set_glitch_filter(p1, p2).await,
             Opcode::SetNoiseFilter => Err(errors::UNKNOWN_COMMAND),
 
             Opcode::GetTick => Ok(self.notifier.tick() as i32),
@@ -265,6 +265,16 @@ impl PigpioServer {
         session.handles.insert(handle);
         session.reports = Some(reports);
         Ok(handle as i32)
+    }
+
+    /// A free input of this board filters its changes itself. The notifier filters any other line.
+    async fn set_glitch_filter(&self, line: u32, microseconds: u32) -> CommandResult {
+        let is_applied = self.call_pin(PinCall::Filter(line, microseconds)).await? == 1;
+        let steady_time = Duration::from_micros(if is_applied { 0 } else { microseconds.into() });
+
+        self.notifier.flush();
+        self.notifier.set_glitch_filter(line, steady_time);
+        Ok(0)
     }
 
     fn set_watchdog(&self, line: u32, timeout_ms: u32) -> CommandResult {

@@ -169,9 +169,18 @@ impl NameMapping<'_> {
 
         let is_renamed = |name: &String| self.names.values().any(|names| names.contains_key(name));
         let mut devices = list.devices.unwrap_or_default();
-        devices.retain(|name, _| !is_renamed(name));
 
-        devices.extend(list_devices(self.identity.devices));
+        // The moved commands were given with the polarity that their devices had before.
+        let mut configured = list_devices(self.identity.devices);
+        for (name, device) in &mut configured {
+            let rename = self.names.values().flatten().find(|(_, new)| *new == name);
+            if let Some(before) = devices.get(rename.map_or(name, |(old, _)| old)) {
+                device.active_low = before.active_low;
+            }
+        }
+
+        devices.retain(|name, _| !is_renamed(name));
+        devices.extend(configured);
 
         BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
     }
@@ -184,6 +193,7 @@ fn list_devices(devices: &BTreeMap<String, DeviceConfig>) -> BTreeMap<String, Li
         direction: direction(device.is_output()),
         unit: device.unit().to_owned(),
         number: number_range(device),
+        active_low: device.is_active_low,
         ..ListedDevice::default()
     };
     devices.iter().map(|(name, device)| (name.clone(), describe(device))).collect()

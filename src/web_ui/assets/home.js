@@ -113,8 +113,8 @@ function gettingStarted() {
     step(
       "Add a device",
       "Start with the board’s built-in LED, which needs no wiring. Run this on the board:",
-      // The grep makes it safe to run the command twice.
-      copyBlock(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\n' | sudo tee -a $f; sudo systemctl restart solder`),
+      // The grep makes it safe to run the command twice. A Pi 5 lights this LED at brightness 0.
+      copyBlock(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\nactive-low = %s\\n' $(grep -qs 'Pi 5 ' /proc/device-tree/model && echo true || echo false) | sudo tee -a $f; sudo systemctl restart solder`),
       mutedLine(prose("The LED appears here automatically. For a simulated home, run `solder demo` on a computer.")),
     ),
     canAdminister() && step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", el("button", { onclick: openAddPhone }, icon("phone"), "Show QR code")),

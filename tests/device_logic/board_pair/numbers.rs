@@ -294,7 +294,11 @@ fn reading_expires_on_time_without_its_board() {
 #[test]
 fn switch_with_a_topic_expires_on_time_without_its_board() {
     let mut pair = BoardPair::with_real_timeouts();
-    let topic = Some(TopicSpec { name: "zigbee2mqtt/motion".into(), max_age: Some(secs(10)) });
+    let topic = Some(TopicSpec {
+        name: "zigbee2mqtt/motion".into(),
+        max_age: Some(secs(10)),
+        availability: None,
+    });
     let motion =
         DeviceSpec { topic, ..DeviceSpec::new("mqtt motion", INPUT, Dimming::Unsupported) };
     pair.boards[HALL].devices.insert("motion".into(), motion);
@@ -318,7 +322,11 @@ fn switch_with_a_topic_expires_on_time_without_its_board() {
 #[test]
 fn a_topic_awaits_its_value_until_max_age_has_passed_with_a_subscription() {
     let mut pair = BoardPair::with_real_timeouts();
-    let topic = Some(TopicSpec { name: "zigbee2mqtt/motion".into(), max_age: Some(secs(60)) });
+    let topic = Some(TopicSpec {
+        name: "zigbee2mqtt/motion".into(),
+        max_age: Some(secs(60)),
+        availability: None,
+    });
     let motion =
         DeviceSpec { topic, ..DeviceSpec::new("mqtt motion", INPUT, Dimming::Unsupported) };
     pair.boards[HALL].devices.insert("motion".into(), motion);

@@ -10,11 +10,13 @@
 //! external command.
 
 mod commands;
+mod polarity;
 mod repairs;
 mod reports;
 mod restart_loops;
 mod safety;
 mod startup;
+mod topics;
 mod wires;
 
 use std::collections::BTreeMap;

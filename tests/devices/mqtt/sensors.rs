@@ -22,6 +22,7 @@ const DOOR: &str = "zigbee2mqtt/door";
 const TASMOTA: &str = "tele/tasmota_C126AC/SENSOR";
 const ESPHOME_LEVEL: &str = "cellar/sensor/tank_level/state";
 const ESPHOME_MOTION: &str = "cellar/binary_sensor/motion/state";
+const STATUS: &str = "cellar/status";
 
 const OPEN: &str = r#"{"battery":100,"contact":false,"linkquality":128}"#;
 const CLOSED: &str = r#"{"battery":100,"contact":true,"linkquality":128}"#;
@@ -33,6 +34,10 @@ fn number(name: &str, topic: &str, field: &str) -> String {
 fn switch(name: &str, topic: &str, field: &str) -> String {
     let field = if field.is_empty() { String::new() } else { format!("field = '{field}'\n") };
     format!("[devices.{name}]\nvirtual = true\ntopic = '{topic}'\n{field}")
+}
+
+fn availability(topic: &str) -> String {
+    format!("availability = '{topic}'\n")
 }
 
 fn door(name: &str) -> String {
@@ -112,6 +117,79 @@ fn rules_follow_a_number_and_a_switch_that_no_command_can_set() {
 
     cluster.put(0, "devices/m0/temp/set", "30");
     wait_for(&cluster, "temp", "18.5", ROOM);
+}
+
+#[test]
+fn a_limit_that_cannot_notice_a_dead_sender_has_a_warning() {
+    let broker = MockBroker::start();
+    let board = ReloadFixture::start(&config(&broker.url(), &[door("door")]));
+    wait_for_error(&board.cluster, "door", "the broker's ACL");
+
+    let output = board.cli.run("gpio limit m0/heater --while 'm0/door off'");
+    assert_contains(&output.stderr, "Warning: m0/door keeps its last state");
+    let has_warning = || board.cli.run("status").stdout.contains("its limit reads m0/door");
+    wait::until("the status warns", has_warning);
+
+    board.reload(&config(&broker.url(), &[door("door") + &availability(STATUS)]));
+    wait::until("the warning has ended", || !has_warning());
+}
+
+#[test]
+#[ignore = "needs mosquitto"]
+fn devices_have_values_only_while_their_sender_is_online() {
+    let (mut broker, url) = start_mosquitto();
+    let devices = [
+        number("level", ESPHOME_LEVEL, "") + &availability(STATUS),
+        switch("motion", ESPHOME_MOTION, "") + &availability(STATUS) + "active-low = true\n",
+    ];
+    broker.publish_retained(ESPHOME_LEVEL, "63").unwrap();
+    broker.publish_retained(ESPHOME_MOTION, "OFF").unwrap();
+    let mut cluster = start_cluster(1, &config(&url, &devices));
+    wait_for_error(&cluster, "motion", "waiting for `online` on cellar/status");
+
+    broker.publish_retained(STATUS, "online").unwrap();
+    wait_for_value(&cluster, "motion", "on");
+    restart(&mut cluster, 0);
+    wait_for_value(&cluster, "motion", "on");
+    wait_for_error(&cluster, "level", "The retained message was ignored");
+
+    broker.publish_retained(ESPHOME_LEVEL, "64").unwrap();
+    wait_for_value(&cluster, "level", "64");
+    broker.publish_retained(STATUS, "offline").unwrap();
+    broker.publish_retained(ESPHOME_LEVEL, "65").unwrap();
+    wait_for_error(&cluster, "level", "the sender is offline");
+
+    broker.restart();
+    restart(&mut cluster, 0);
+    for name in ["level", "motion"] {
+        wait_for_error(&cluster, name, "the sender is offline");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_retained_state_neither_replaces_a_newer_one_nor_outlasts_max_age() {
+    let broker = MockBroker::start();
+    broker.publish_retained(STATUS, "online");
+    broker.publish_retained(DOOR, CLOSED);
+    broker.publish_retained(ESPHOME_MOTION, "ON");
+    let mut devices = vec![
+        door("door") + &availability(STATUS),
+        switch("motion", ESPHOME_MOTION, "") + &availability(STATUS) + "max-age = '6s'\n",
+    ];
+    let board = ReloadFixture::start(&config(&broker.url(), &devices));
+    wait_for_value(&board.cluster, "door", "off");
+    broker.publish(DOOR, OPEN);
+    wait_for_value(&board.cluster, "door", "on");
+    wait_for_error(&board.cluster, "motion", "max-age");
+
+    // The reload subscribes to all topics again.
+    devices.push(door("copy") + &availability(STATUS) + "max-age = '1h'\n");
+    board.reload(&config(&broker.url(), &devices));
+    wait_for_value(&board.cluster, "copy", "off");
+
+    assert_eq!(device(&board.cluster, "door")["state"], "on");
+    assert_eq!(device(&board.cluster, "motion")["state"], "unknown");
 }
 
 #[test]
@@ -206,7 +284,8 @@ fn a_bad_payload_makes_only_its_device_unknown() {
     }
 
     let huge = vec![b'1'; 3 << 20];
-    let payloads = [(&b"nan"[..], "not a number"), (b"\xff", "UTF-8"), (&huge, "larger than")];
+    let payloads =
+        [(&b"nan"[..], "not a number"), (b"\xff", "not a number"), (&huge, "larger than")];
     for (payload, cause) in payloads {
         broker.publish(ESPHOME_LEVEL, "63").unwrap();
         wait_for_value(&cluster, "level", "63");
@@ -375,6 +454,6 @@ fn a_board_that_does_not_publish_reads_its_topic_for_the_rules_of_another_board(
     broker.wait_for_retained("solder/m0/door", "on");
     assert_contains(&cli.fails("gpio set m0/door off"), DOOR);
 
-    broker.publish(DOOR, "offline");
+    broker.publish(DOOR, "unavailable");
     wait_for_state(&cluster, "m1/lamp", "unknown");
 }

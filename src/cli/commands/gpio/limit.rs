@@ -16,7 +16,7 @@ use solder_device_logic::{
 
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
 use super::output_key;
-use super::{conditions, is_orphan, lookup, lookup_stored, output_state, requests};
+use super::{conditions, is_orphan, lookup, lookup_stored, output_state, quote, requests};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 /// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
@@ -138,18 +138,30 @@ async fn add_conditions(
         let plan = output_key::plan(&key, Some(&limit.to_string()), overview)?;
         if let Some(changed) = output_key::try_commit(&plan, session).await? {
             output_key::warn_if_suspect(&key, &plan);
-            note_virtual_inputs(&added, overview);
+            note_weak_inputs(&added, overview);
             return confirm(&key, &limit, changed, overview, session).await;
         }
     }
     Err(output_key::conflict())
 }
 
-/// Editing a limit needs unrestricted access, but writing a virtual device does not.
-fn note_virtual_inputs(gates: &[Gate], overview: &Overview) {
+/// Points out the devices that make a limit weaker than it looks.
+fn note_weak_inputs(gates: &[Gate], overview: &Overview) {
     for device in BTreeSet::from_iter(gates.iter().flat_map(Gate::devices)) {
-        if overview.devices.get(&device.to_string()).is_some_and(|state| state.is_virtual) {
+        let Some(state) = overview.devices.get(&device.to_string()) else { continue };
+
+        // Editing a limit needs unrestricted access, but writing a virtual device does not.
+        if state.is_virtual {
             errln!("Note: {device} is virtual, so whoever can write it can affect this limit.");
+        }
+        if state.outlives_sender {
+            errln!(
+                "Warning: {device} keeps its last state if its MQTT sender dies, so this limit \
+                 would not trip.\nOn {}, run `sudo solder gpio edit {} --availability TOPIC`, or \
+                 set `max-age`.",
+                device.board,
+                quote(&device.name)
+            );
         }
     }
 }

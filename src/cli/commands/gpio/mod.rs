@@ -15,7 +15,7 @@ mod combine;
 mod conditions;
 mod conversion;
 mod corrections;
-mod define;
+pub(crate) mod define;
 pub(crate) mod fail_safe;
 mod get;
 mod guards;

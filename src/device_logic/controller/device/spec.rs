@@ -16,7 +16,7 @@ pub struct DeviceSpec {
     pub class: String,
     /// See `ListedDevice::alert`.
     pub alert: bool,
-    /// Only for display. The driver inverts the level.
+    /// The driver inverts the level.
     pub active_low: bool,
     /// An input or a number gets its values from this MQTT topic.
     pub topic: Option<TopicSpec>,

@@ -109,6 +109,7 @@ impl Device {
             number: self.number.as_ref().map(NumberState::range),
             initial: self.number.as_ref().and_then(NumberState::initial),
             switch_max_age_ms: self.switch_max_age_ms(),
+            has_availability: self.spec.topic.as_ref().is_some_and(|it| it.availability.is_some()),
             alert: self.spec.alert,
             active_low: self.spec.active_low,
             ..ListedDevice::default()

@@ -3,7 +3,8 @@
 //!
 //! A number keeps its value for `max-age`, even while the broker is unreachable. A switch is often
 //! published only when it changes, so no later message would correct a missed one. It is therefore
-//! unknown whenever the board is not subscribed.
+//! unknown whenever the board is not subscribed. So is any device with `availability`, because
+//! the board would miss that its sender has gone offline.
 //!
 //! After a start or an outage of the broker, a device with `max-age` *awaits* its next value. It is
 //! unknown, but counts as failed only once that value is overdue.
@@ -25,11 +26,17 @@ const SENDER: &str = "MQTT";
 /// A publisher can cause a new fault with each message, so only one is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Mosquitto grants a subscription that its access control list (ACL) denies, and drops the messages.
+const SILENCE_ADVICE: &str =
+    "If none arrives, check that the broker's ACL allows the user in `mqtt` to read this topic";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSpec {
     pub name: String,
     /// A number always has this.
     pub max_age: Option<Duration>,
+    /// The topic on which the sender is announced as online or offline.
+    pub availability: Option<String>,
 }
 
 impl TopicSpec {
@@ -42,6 +49,8 @@ impl TopicSpec {
 pub enum TopicValue {
     Number(Number),
     Switch(bool),
+    /// The last state that the broker has stored from a sender that is online.
+    RetainedSwitch(bool),
 }
 
 /// Why a topic has no new value for a device.
@@ -50,13 +59,17 @@ pub enum NoValue {
     Connecting,
     /// The connection has failed, or the broker has rejected the subscription.
     Unsubscribed(EffectError),
-    /// The broker has accepted the subscription.
+    /// The device's availability topic has had no message since the subscription.
+    NoAvailability,
+    /// The device's availability topic does not say that the sender is online.
+    SenderOffline(EffectError),
+    /// The broker has accepted the subscription, and the sender is not known to be offline.
     NoMessage,
     /// The broker has sent a stored message, whose age is unknown.
     Retained,
-    /// A message lacks the device's field. Some publishers send only what has changed, or send the
-    /// values of many sensors to one topic.
-    NoField(EffectError),
+    /// A message has nothing for this device. Some publishers send only what has changed, or send
+    /// the values of many sensors to one topic.
+    Ignored(EffectError),
     Invalid(EffectError),
     OutOfRange(InvalidCommand),
     /// A message has spent too long in a buffer.
@@ -68,20 +81,25 @@ impl NoValue {
         matches!(self, NoValue::Connecting | NoValue::Unsubscribed(_))
     }
 
-    fn makes_unknown(&self, is_switch: bool) -> bool {
-        match self {
-            NoValue::Connecting | NoValue::Unsubscribed(_) => is_switch,
-            NoValue::NoMessage | NoValue::Retained | NoValue::NoField(_) => false,
-            NoValue::Invalid(_) | NoValue::OutOfRange(_) | NoValue::Delayed => true,
-        }
+    /// Tells whether the board listens for the sender's values, but has not had one.
+    fn is_silence(&self) -> bool {
+        matches!(self, NoValue::NoMessage | NoValue::Retained | NoValue::Ignored(_))
+    }
+
+    fn is_about_sender(&self) -> bool {
+        matches!(self, NoValue::NoAvailability | NoValue::SenderOffline(_))
+    }
+
+    fn is_message(&self) -> bool {
+        !self.is_unsubscribed() && !self.is_about_sender() && *self != NoValue::NoMessage
     }
 
     /// Messages that are ignored must not hide a more useful explanation, or cause a report each.
     fn replaces(&self, previous: &NoValue) -> bool {
         match self {
-            NoValue::NoMessage => previous.is_unsubscribed(),
+            NoValue::NoMessage => previous.is_unsubscribed() || previous.is_about_sender(),
             NoValue::Retained => *previous == NoValue::NoMessage,
-            NoValue::NoField(_) => matches!(previous, NoValue::NoMessage | NoValue::Retained),
+            NoValue::Ignored(_) => matches!(previous, NoValue::NoMessage | NoValue::Retained),
             _ => true,
         }
     }
@@ -90,7 +108,8 @@ impl NoValue {
 /// Why a device with a topic is unknown.
 #[derive(Debug, PartialEq)]
 pub(super) struct TopicFault {
-    topic: String,
+    spec: TopicSpec,
+    has_had_message: bool,
     /// The device's `max-age`, if its last value has expired.
     expired_after: Option<Duration>,
     cause: NoValue,
@@ -102,17 +121,25 @@ impl fmt::Display for TopicFault {
             write!(f, "no value for {} (max-age): ", write_duration(max_age))?;
         }
 
-        let topic = &self.topic;
+        let topic = &self.spec.name;
         match &self.cause {
             NoValue::Connecting => write!(f, "connecting to the MQTT broker to read {topic}"),
             NoValue::Unsubscribed(error) => write!(f, "cannot read {topic}: {error}"),
-            NoValue::NoMessage => write!(f, "waiting for a message on {topic}"),
+            NoValue::NoAvailability => {
+                let availability = self.spec.availability.as_deref().unwrap_or_default();
+                write!(f, "waiting for `online` on {availability}. {SILENCE_ADVICE}")
+            }
+            NoValue::SenderOffline(error) => write!(f, "{error}"),
+            NoValue::NoMessage if self.has_had_message => {
+                write!(f, "waiting for a message on {topic}")
+            }
+            NoValue::NoMessage => write!(f, "waiting for a message on {topic}. {SILENCE_ADVICE}"),
             NoValue::Retained => write!(
                 f,
                 "waiting for a message on {topic}. The retained message was ignored, because its \
                  age is unknown"
             ),
-            NoValue::NoField(error) => write!(f, "waiting for a message on {topic}. {error}"),
+            NoValue::Ignored(error) => write!(f, "waiting for a message on {topic}. {error}"),
             NoValue::Invalid(error) => write!(f, "invalid message on {topic}: {error}"),
             NoValue::OutOfRange(error) => write!(f, "invalid message on {topic}: {error}"),
             NoValue::Delayed => write!(f, "the last message on {topic} arrived too late"),
@@ -124,6 +151,10 @@ pub(super) struct TopicState {
     spec: TopicSpec,
     /// When the current value was published. `None`: the device is unknown.
     published_at: Option<Duration>,
+    /// When the last value was published, or else when the device started. A retained state counts
+    /// as this old, so that it cannot revive a switch that has reached its `max-age`.
+    heard_at: Duration,
+    has_had_message: bool,
     /// When `max-age` passes. A new subscription does not postpone this, or a broker that restarts
     /// every night could hide a dead sensor.
     due_at: Option<Duration>,
@@ -141,6 +172,8 @@ impl TopicState {
             due_at: spec.due_after(now),
             spec,
             published_at: None,
+            heard_at: now,
+            has_had_message: false,
             has_expired: false,
             has_missed_value: false,
             cause: NoValue::Connecting,
@@ -150,17 +183,16 @@ impl TopicState {
 
     pub(super) fn fault(&self) -> Fault {
         Fault::Topic(TopicFault {
-            topic: self.spec.name.clone(),
+            spec: self.spec.clone(),
+            has_had_message: self.has_had_message,
             expired_after: self.spec.max_age.filter(|_| self.has_expired),
             cause: self.cause.clone(),
         })
     }
 
     pub(super) fn awaits_value(&self) -> bool {
-        let is_only_silent = matches!(
-            self.cause,
-            NoValue::Connecting | NoValue::NoMessage | NoValue::Retained | NoValue::NoField(_)
-        );
+        let is_only_silent = self.cause.is_silence()
+            || matches!(self.cause, NoValue::Connecting | NoValue::NoAvailability);
         self.published_at.is_none() && self.due_at.is_some() && is_only_silent
     }
 
@@ -168,15 +200,28 @@ impl TopicState {
         self.published_at.is_none() && self.cause.is_unsubscribed()
     }
 
-    fn is_too_old(&self, value: TopicValue, age: Duration) -> bool {
-        let is_old_edge = matches!(value, TopicValue::Switch(_)) && age > MAX_EVENT_AGE;
-        is_old_edge || self.spec.max_age.is_some_and(|max_age| age >= max_age)
+    /// Returns when a value that has taken `age` to arrive was published, unless it is of no use.
+    fn date(&self, now: Duration, value: TopicValue, age: Duration) -> Result<Duration, NoValue> {
+        let is_old_edge = !matches!(value, TopicValue::Number(_)) && age > MAX_EVENT_AGE;
+        if is_old_edge || self.spec.max_age.is_some_and(|max_age| age >= max_age) {
+            return Err(NoValue::Delayed);
+        }
+        if !matches!(value, TopicValue::RetainedSwitch(_)) {
+            return Ok(now.saturating_sub(age));
+        }
+
+        // Any message since the subscription is at least as new as the retained state.
+        let is_first = self.published_at.is_none() && self.cause.is_silence();
+        let has_expired = self.spec.due_after(self.heard_at).is_some_and(|due_at| due_at <= now);
+        if is_first && !has_expired { Ok(self.heard_at) } else { Err(NoValue::Retained) }
     }
 
     /// Waiting for the first message is normal, and is not logged.
     fn take_turn_to_log(&mut self, now: Duration) -> bool {
-        let is_waiting =
-            matches!(self.cause, NoValue::Connecting | NoValue::NoMessage | NoValue::Retained);
+        let is_waiting = matches!(
+            self.cause,
+            NoValue::Connecting | NoValue::NoAvailability | NoValue::NoMessage | NoValue::Retained
+        );
         let is_recent = self.logged_at.is_some_and(|at| now < at + LOG_INTERVAL);
         if is_recent || (is_waiting && !self.has_expired) {
             return false;
@@ -215,12 +260,11 @@ impl Device {
         consumers: &Consumers,
     ) -> Result<Option<Timing>, NoValue> {
         let Some(topic) = &mut self.topic else { return Ok(None) };
-        if topic.is_too_old(value, age) {
-            return Err(NoValue::Delayed);
-        }
+        let published_at = topic.date(now, value, age)?;
 
-        let published_at = now.saturating_sub(age);
         topic.published_at = Some(published_at);
+        topic.heard_at = published_at;
+        topic.has_had_message = true;
         topic.due_at = topic.spec.due_after(published_at);
         topic.has_expired = false;
         topic.has_missed_value = false;
@@ -232,7 +276,9 @@ impl Device {
                     .map_err(NoValue::OutOfRange)?;
                 Ok(None)
             }
-            TopicValue::Switch(is_on) => Ok(self.take_topic_level(now, is_on, consumers)),
+            TopicValue::Switch(is_on) | TopicValue::RetainedSwitch(is_on) => {
+                Ok(self.take_topic_level(now, is_on, consumers))
+            }
         }
     }
 
@@ -262,7 +308,11 @@ impl Device {
         let is_switch = self.is_input();
         let Some(topic) = &mut self.topic else { return };
 
-        if cause.makes_unknown(is_switch) {
+        topic.has_had_message |= cause.is_message();
+
+        let outlasts_outage = !is_switch && topic.spec.availability.is_none();
+        let keeps_value = cause.is_silence() || (cause.is_unsubscribed() && outlasts_outage);
+        if !keeps_value {
             topic.published_at = None;
             topic.has_expired = false;
         }

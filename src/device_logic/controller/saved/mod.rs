@@ -25,6 +25,9 @@ pub struct SavedState {
     /// A deadline is running, or the output is on until an automation switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
+    /// The output's setting at the time. See `device::saving::polarity`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub active_low: Option<bool>,
     /// The last revision of the command key `set` that has a result.
     pub seen: i64,
     /// Increases with each change. It is 0 in files written by early 0.2.0, which lack this field.

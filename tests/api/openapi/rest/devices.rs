@@ -90,6 +90,10 @@ pub(super) fn device_schema() -> Value {
         ),
         "unsubscribed": boolean()
             .doc("The device is unknown, and its board is not subscribed to its MQTT topic."),
+        "outlives_sender": boolean().doc(
+            "The switch reads an MQTT topic without `availability` or `max-age`, so it keeps its \
+             state after its sender has died."
+        ),
         "throttled": boolean()
             .doc("The device changes so often that its reports or wires are delayed."),
         "counter": boolean().doc("The sensor counts pulses."),

@@ -96,7 +96,9 @@ fn assert_guarded(server: &Server) {
 #[test]
 #[ignore = "needs 4 KiB pages"]
 fn every_release_keeps_its_outputs_limits_and_overrides() {
-    for (version, has_guards) in [("0.2.0", false), ("0.3.0", true), ("0.4.0", true)] {
+    for (version, has_guards) in
+        [("0.2.0", false), ("0.3.0", true), ("0.4.0", true), ("0.5.0", true)]
+    {
         let mut server = unpack_outputs(version).started();
 
         server.cli().wait_for("gpio get m0/lamp", |stdout| stdout == "on\n");

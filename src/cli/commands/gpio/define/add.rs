@@ -10,7 +10,7 @@ use super::files::{DeviceFile, ServiceFiles};
 use super::hazards::{self, is_safety_setting};
 use super::line_check::check_line;
 use super::local_server::LocalServer;
-use super::{leftovers, parse_name, print_new_warnings, quote};
+use super::{leftovers, meaning, parse_name, print_new_warnings, quote, reject_mistakes};
 use crate::{CliResult, Session};
 
 #[derive(Args)]
@@ -41,6 +41,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     let flags = args.settings.with_defaults(&old_table);
     files.stage(&file, Some(&flags.to_toml(&file.name)));
     let new = files.staged_settings(&file)?;
+    reject_mistakes(&file.name, &flags, old.as_ref(), &new)?;
     let server = LocalServer::find(session, &files.unit, &new, board).await?;
     let devices = new.devices.as_ref().ok_or_else(|| DefineError::GpioOff.coded())?;
 
@@ -56,6 +57,9 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
         if let Some(new_device) = devices.devices.get(&file.name) {
             let found = hazards::of_replacement(&old_table, old_device, &flags, new_device);
             hazards::confirm_replacement(&file.name, &found)?;
+        }
+        if let Some(old) = &old {
+            meaning::confirm(old, &new, &files.unit, &server).await?;
         }
         files.commit(&file)?;
         print_dropped_settings(&old_table, &flags);

@@ -29,6 +29,8 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("alert", BOOL, "Send an alert while this virtual switch is on"),
     ("topic", "TOPIC", "MQTT topic from which this virtual number or switch gets its value"),
     ("field", "FIELD", "JSON field of the topic's messages that has the value"),
+    ("where", "FIELD=VALUE", "Ignore the topic's messages that lack this value"),
+    ("availability", "TOPIC", "MQTT topic that tells whether the sender is online"),
     ("direction", "WORD", "'input' or 'output'"),
     ("active-low", BOOL, "Treat a low voltage as on"),
     ("bias", "WORD", "'pull-up', 'pull-down', 'none' or 'as-is'"),

@@ -14,7 +14,7 @@ use super::error::DefineError;
 use super::files::{DeviceFile, ServiceFiles};
 use super::line_check::check_line;
 use super::local_server::LocalServer;
-use super::{hazards, parse_name, print_new_warnings};
+use super::{hazards, meaning, parse_name, print_new_warnings, reject_mistakes};
 use crate::support::prompt;
 use crate::{CliResult, Format, Output, Report, Session};
 
@@ -74,6 +74,7 @@ pub(crate) async fn run(args: &EditArgs, session: &Session) -> CliResult {
     let (board, name) = parse_name(&args.name)?;
     let mut edit = DeviceEdit::begin(name)?;
     let new = edit.stage(args)?;
+    reject_mistakes(&edit.file.name, &args.settings, edit.old.as_ref(), &new)?;
     let server = LocalServer::find(session, &edit.files.unit, &new, board).await?;
 
     let changed = !edit.changes.is_empty();
@@ -203,6 +204,10 @@ impl DeviceEdit {
             if safe_level > level && prompt::confirm("Continue?") == Some(false) {
                 return Err(DefineError::EditDeclined.coded());
             }
+        }
+
+        if let Some(old) = &self.old {
+            meaning::confirm(old, new, &self.files.unit, server).await?;
         }
 
         self.files.commit_in_place(&self.file)?;

@@ -11,7 +11,7 @@ use crate::support::prompt;
 
 /// Besides an output's [`RULE_KEYS`], these settings protect a load, or keep a wrong reading from
 /// switching it.
-const OTHER_SAFETY_KEYS: [&str; 4] = ["drive", "min", "max", "max-age"];
+const OTHER_SAFETY_KEYS: [&str; 6] = ["drive", "min", "max", "max-age", "availability", "where"];
 
 /// `Display` completes a sentence that begins with the cause, such as "--replace".
 #[derive(derive_more::Display)]

@@ -78,6 +78,19 @@ impl LocalServer {
         Ok(StoredKeys::from_server(&self.client).await?)
     }
 
+    /// Like `stored_keys`, but reads the data directory while the service is stopped.
+    pub(super) async fn stored_keys_of(
+        &self,
+        unit: &Unit,
+        settings: &Settings,
+    ) -> CliResult<StoredKeys> {
+        if unit.is_running {
+            self.stored_keys().await
+        } else {
+            StoredKeys::from_disk(&settings.data_dir)
+        }
+    }
+
     /// Fails if the key has changed since it was read.
     pub(super) async fn replace_value(&self, stored: &StoredKey, value: &str) -> CliResult {
         let key = stored.output.key(&stored.part);

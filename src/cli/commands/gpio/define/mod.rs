@@ -20,6 +20,7 @@ mod hazards;
 mod leftovers;
 mod line_check;
 mod local_server;
+pub(crate) mod meaning;
 pub(super) mod remove;
 pub(super) mod rename;
 mod stored_keys;
@@ -28,8 +29,9 @@ use solder_base::input;
 use solder_config::Settings;
 use solder_devices::validate_name;
 
+use self::device_flags::DeviceFlags;
 use super::quote;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 /// Writes a device's name as a key of the config file.
 fn toml_key(name: &str) -> String {
@@ -49,6 +51,26 @@ fn parse_name(text: &str) -> CliResult<(Option<&str>, String)> {
         None => (None, text),
     };
     Ok((board, validate_name(name).map_err(CliError::usage)?))
+}
+
+/// Refuses a mistake that the `flags` repeat or cause in the settings of the device `name`.
+fn reject_mistakes(
+    name: &str,
+    flags: &DeviceFlags,
+    old: Option<&Settings>,
+    new: &Settings,
+) -> CliResult {
+    let mut messages = Vec::new();
+    for mistake in new.mistakes.iter().filter(|mistake| mistake.device == name) {
+        if flags.contains(mistake.key) || old.is_none_or(|old| !old.mistakes.contains(mistake)) {
+            messages.push(mistake.to_string());
+        }
+    }
+
+    if messages.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::other(messages.join("\n")).with_code(ErrorCode::InvalidConfig))
 }
 
 fn print_new_warnings(old: Option<&Settings>, new: &Settings) {

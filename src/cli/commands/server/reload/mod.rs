@@ -33,7 +33,7 @@ use crate::support::systemd::Unit;
 use crate::support::systemd::config_copy::{self, ConfigCopy, PersistError, RUNTIME_FILE};
 use crate::support::systemd::reload::{Outcome, reload_with_summary};
 use crate::support::systemd::service_user::ServiceUser;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report};
 
 /// systemd kills this command after 90 s, without an explanation.
 const TIME_LIMIT: Duration = Duration::from_secs(80);
@@ -74,27 +74,31 @@ impl Report for ReloadReport {
     }
 }
 
-pub(crate) fn run(printer: Printer) -> CliResult {
+pub(crate) fn run(globals: GlobalArgs, printer: Printer) -> CliResult {
     if config_copy::own_invocation().is_some() {
         run_in_service(printer).map_err(CliError::daemon)
     } else {
-        ask_systemd(printer)
+        ask_systemd(globals, printer)
     }
 }
 
-fn ask_systemd(printer: Printer) -> CliResult {
+#[cfg_attr(not(feature = "gpio"), allow(unused_variables))]
+fn ask_systemd(globals: GlobalArgs, printer: Printer) -> CliResult {
     // A copy of the unit under another name must not reload `solder.service` in its place.
     let is_in_other_unit = env::var_os("MAINPID").is_some();
-    if is_in_other_unit || Unit::find().is_none() {
+    let Some(unit) = Unit::find().filter(|_| !is_in_other_unit) else {
         return Err(CliError::other(
             "this command reloads only solder.service. To reload another server, send it SIGHUP",
         )
         .with_code(ErrorCode::Unsupported));
-    }
+    };
     if !geteuid().is_root() {
         return Err(CliError::other("only root can reload the service. Run `sudo solder reload`")
             .with_code(ErrorCode::PermissionDenied));
     }
+
+    #[cfg(feature = "gpio")]
+    crate::commands::gpio::define::meaning::confirm_reload(&unit, globals)?;
 
     let before = ConfigCopy::current();
     let report = ReloadReport { summary: reload_with_summary()? };

@@ -48,6 +48,17 @@ impl Candidate {
         &self.state
     }
 
+    pub(super) fn replace_state(&mut self, state: SavedState) {
+        self.state = state;
+    }
+
+    /// Marks the command in `set` as done, if it would switch the output on.
+    pub(crate) fn skip_command_for_on(&mut self, keys: &DeviceKeys) {
+        if keys.is_toggle() || keys.action().is_some_and(|action| action.level().is_on()) {
+            self.state.seen = self.state.seen.max(keys.revision(KeyPart::Set).0);
+        }
+    }
+
     pub(crate) fn into_state(self) -> SavedState {
         self.state
     }

@@ -6,6 +6,7 @@
 mod candidate;
 mod inherited;
 mod off_record;
+mod polarity;
 
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ impl Device {
 
         let mut saved = SavedState {
             seen: self.mailbox.completed().0,
+            active_low: Some(self.spec.active_low),
             version: self.saved.version,
             incarnation: stamp.incarnation().to_owned(),
             ..output.to_saved(now)
@@ -80,7 +82,9 @@ impl Device {
         }
 
         self.mailbox.resume_from(Revision(saved.seen));
-        self.saved = SavedState { incarnation: stamp.incarnation().to_owned(), ..saved };
+        let active_low = Some(self.spec.active_low);
+        self.saved =
+            SavedState { active_low, incarnation: stamp.incarnation().to_owned(), ..saved };
     }
 
     /// Replaces a restored level with the safe level, because a later command may have been lost.

@@ -21,7 +21,6 @@ use super::error::DefineError;
 use super::files::{DeviceFile, ServiceFiles};
 use super::local_server::LocalServer;
 use super::parse_name;
-use super::stored_keys::StoredKeys;
 use crate::commands::gpio::numeric_value;
 use crate::{CliError, CliResult, Progress, Session};
 
@@ -156,11 +155,7 @@ impl Rename {
     }
 
     async fn check_keys(&self) -> CliResult {
-        let stored = if self.files.unit.is_running {
-            self.server.stored_keys().await?
-        } else {
-            StoredKeys::from_disk(&self.settings.data_dir)?
-        };
+        let stored = self.server.stored_keys_of(&self.files.unit, &self.settings).await?;
 
         let mut former = vec![self.old.clone()];
         for (name, current) in self.files.pending_renames()? {
