@@ -242,7 +242,10 @@ impl DeviceQueue {
                 self.push_sender_state(now);
             }
         }
-        if message.topic != self.input.topic || self.sender_problem().is_some() {
+        // A retained message is no value either while the sender is offline, but it does show that
+        // the topic can be read.
+        let is_from_offline_sender = self.sender_problem().is_some() && !message.is_retained;
+        if message.topic != self.input.topic || is_from_offline_sender {
             return;
         }
 

@@ -151,7 +151,8 @@ fn devices_have_values_only_while_their_sender_is_online() {
     wait_for_value(&cluster, "motion", "on");
     restart(&mut cluster, 0);
     wait_for_value(&cluster, "motion", "on");
-    wait_for_error(&cluster, "level", "The retained message was ignored");
+    wait_until_subscribed(&cluster, "level");
+    assert!(!device(&cluster, "level").to_string().contains("ACL"));
 
     broker.publish_retained(ESPHOME_LEVEL, "64").unwrap();
     wait_for_value(&cluster, "level", "64");
