@@ -31,6 +31,22 @@ fn units_depend_on_no_other_unit() {
     }
 }
 
+/// That target waits for DHCP. The drop-ins and the units that they name could also wait for it.
+#[test]
+fn the_server_does_not_wait_for_the_network_to_be_online() {
+    for name in [
+        "solder.service",
+        "gpio.conf",
+        "import.conf",
+        "solder-import.service",
+        "solder-command.socket",
+    ] {
+        for line in read_unit(name).lines().filter(|line| !line.starts_with('#')) {
+            assert!(!line.contains("network-online.target"), "{name}: {line}");
+        }
+    }
+}
+
 #[test]
 #[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_units() {
