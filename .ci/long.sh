@@ -6,7 +6,7 @@ long_parts=(
     workflows licenses advisories minimum-rust repeat-tests
     tutorial backups recover upgrades ansible automations services singleton units first-boot
     replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad
-    drivers boards thermostat zero
+    drivers boards thermostat large-pages zero
 )
 
 arm_package_dir=target/arm-packages
@@ -23,7 +23,7 @@ long_dependencies_of() {
         kubernetes-import | go-examples) echo release client-install ;;
         resolvers | discovery | busy-clients | nomad) echo release ;;
         arm-packages) echo release arm-toolchain ;;
-        boards | thermostat | zero) echo arm-packages ;;
+        boards | thermostat | large-pages | zero) echo arm-packages ;;
         *) echo setup ;;
     esac
 }
@@ -134,6 +134,8 @@ part_arm_packages() {
 part_boards() { step tests/system/boards.sh "$arm64_binary" "$armhf_binary"; }
 
 part_thermostat() { step tests/system/thermostat.sh "$arm64_binary"; }
+
+part_large_pages() { step tests/system/large-pages.sh "$arm_package_dir"/*_arm64.deb; }
 
 part_zero() {
     local libc_dir=$PWD/target/libc6-armel
