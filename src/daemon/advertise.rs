@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
+use async_io::Timer;
 use futures_lite::future;
 use solder_client::rpc::conditions;
 use solder_cluster::board::{PeerNetwork, mdns_source_addresses, source_address_for};
@@ -10,6 +12,9 @@ use solder_cluster::join::Discovery;
 use solder_cluster::member::Member;
 use solder_config::Settings;
 use solder_mdns::Announcer;
+
+/// How often a new board checks whether it has a network to search. The check sends no packets.
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs the board's mDNS responder, which also publishes the services, and announces the member.
 pub(super) async fn advertise_mdns(
@@ -54,6 +59,10 @@ async fn announce_member(
 /// Warns if another cluster is on the local network. A board that has just founded its own cluster
 /// may have been meant to join that cluster.
 async fn warn_of_nearby_cluster(member: &Member, port: u16) {
+    while mdns_source_addresses().is_empty() {
+        Timer::after(ADDRESS_POLL_INTERVAL).await;
+    }
+
     let found = solder_mdns::browse(&mdns_source_addresses()).await.unwrap_or_default();
     let others: Vec<String> = found
         .iter()

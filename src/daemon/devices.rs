@@ -7,13 +7,14 @@
 //! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use futures_lite::FutureExt as _;
 use smol::Task;
 use solder_api::Api;
 use solder_base::blocking::unblock;
+use solder_base::system::listen_freebind;
 use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
 use solder_device_logic::Level;
@@ -87,10 +88,16 @@ pub(super) struct PigpioSockets(Vec<TcpListener>);
 impl PigpioSockets {
     pub(super) fn bind(settings: &Settings) -> Result<PigpioSockets, ServeError> {
         let mut sockets = Vec::new();
-        for (address, _) in &settings.integrations.pigpio.listen {
-            sockets.push(pigpio::bind(*address)?);
+        for &(address, _) in &settings.integrations.pigpio.listen {
+            let socket = listen_freebind(address)
+                .map_err(|source| ServeError::BindPigpio { address, source })?;
+            sockets.push(socket);
         }
         Ok(PigpioSockets(sockets))
+    }
+
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.0.iter().filter_map(|socket| socket.local_addr().ok())
     }
 }
 

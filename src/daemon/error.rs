@@ -1,6 +1,7 @@
 //! The errors that keep a board from serving, and how soon each is worth another attempt.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,8 +12,6 @@ use solder_cluster::join::{JoinFailure, JoinFileError};
 use solder_cluster::member::FatalError;
 use solder_cluster::remedy::{self, Card, Responders};
 use solder_cluster::startup::BootstrapError;
-#[cfg(feature = "gpio")]
-use solder_devices::pigpio::PigpioBindError;
 use solder_http::BindError;
 use solder_peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
 use solder_services::dns::DnsBindError;
@@ -33,9 +32,8 @@ pub enum ServeError {
     BindHttp(#[from] BindError),
     #[error(transparent)]
     BindDns(#[from] DnsBindError),
-    #[cfg(feature = "gpio")]
-    #[error(transparent)]
-    BindPigpio(#[from] PigpioBindError),
+    #[error("--pigpio cannot listen on {address}: {source}")]
+    BindPigpio { address: SocketAddr, source: io::Error },
     #[error(transparent)]
     BindPeer(#[from] ListenError),
     #[error(transparent)]

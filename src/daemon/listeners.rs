@@ -71,9 +71,11 @@ impl Listeners {
         }
     }
 
-    /// The addresses of the HTTP and DNS listeners, which this board may not have yet.
+    /// The addresses of the HTTP, DNS and pigpio listeners, which this board may not have yet.
     pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.http().filter_map(tcp_address).chain(self.dns.iter().map(DnsSockets::address))
+        let http = self.http().filter_map(tcp_address);
+        let dns = self.dns.iter().map(DnsSockets::address);
+        http.chain(dns).chain(self.pigpio.addresses())
     }
 
     /// The listeners that speak HTTP.

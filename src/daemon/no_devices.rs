@@ -1,6 +1,7 @@
 //! Replaces `devices.rs` in a build without the `gpio` feature. It has the same interface, and does
 //! nothing.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use solder_api::Api;
@@ -30,6 +31,10 @@ pub(super) struct PigpioSockets;
 impl PigpioSockets {
     pub(super) fn bind(_: &Settings) -> Result<PigpioSockets, ServeError> {
         Ok(PigpioSockets)
+    }
+
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        std::iter::empty()
     }
 }
 

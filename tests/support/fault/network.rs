@@ -162,6 +162,11 @@ impl Network {
         self.reset_all_neighbours().expect("the neighbour tables can be changed");
     }
 
+    /// Removes the member's address and routes, as before DHCP responds.
+    pub fn remove_address(&self, member: usize) {
+        self.ip_or_panic(member, "address flush dev eth0 scope global");
+    }
+
     /// Moves the member to an IPv6 network without a router.
     pub fn switch_to_ipv6(&mut self, member: usize) {
         let address = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host_number(member).into());

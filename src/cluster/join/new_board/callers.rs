@@ -8,7 +8,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
-use solder_base::system::{is_own_address, listen};
+use solder_base::system::{is_own_address, listen_freebind};
 use solder_peer::PeerUrl;
 
 use super::search::Candidate;
@@ -67,7 +67,7 @@ impl CallerListener {
 
 fn listen_nonblocking(url: &PeerUrl) -> io::Result<TcpListener> {
     let host = url.host.parse().map_err(io::Error::other)?;
-    let listener = listen(SocketAddr::new(host, url.port))?;
+    let listener = listen_freebind(SocketAddr::new(host, url.port))?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }

@@ -5,6 +5,7 @@ mod address_changes;
 mod cut_off_learners;
 mod dns;
 mod interfaces;
+mod late_address;
 mod mdns_discovery;
 mod mdns_members;
 mod mdns_services;
