@@ -14,7 +14,7 @@ run_nightly() {
     in_background client-install debian-image old-packages
     in_background arm-toolchain package-build arm-test-build arm-core
     run_parts memory full-board proxies prometheus render archive bad-links clients stress
-    run_parts maintenance versions packages thorough seeds arm-servers
+    run_parts maintenance versions boot packages thorough seeds arm-servers
     finish_background
 }
 
@@ -27,14 +27,17 @@ nightly_dependencies_of() {
         # The package build locks target/release-lto.
         package-build) echo arm-toolchain release ;;
         packages) echo package-build debian-image ;;
-        maintenance | versions) echo amd64-package old-packages debian-image ;;
+        maintenance | versions | boot) echo amd64-package old-packages debian-image ;;
         *) long_dependencies_of "$1" ;;
     esac
 }
 
 # Installation
 
-part_debian_image() { step tests/tools/debian-host setup; }
+part_debian_image() {
+    step tests/tools/debian-host setup
+    step env DEBIAN_HOST_IMAGE=cloud-init tests/tools/debian-host setup
+}
 
 part_client_install() {
     local runner
@@ -132,6 +135,7 @@ part_packages() { step tests/system/packages.sh target/ci-packages; }
 
 part_old_packages() {
     step tests/tools/previous-package
+    step tests/tools/previous-package 0.4.0
     step tests/tools/previous-package 0.3.0
     step tests/tools/previous-package 0.2.0
 }
@@ -144,15 +148,24 @@ part_amd64_package() {
 }
 
 part_maintenance() {
-    local previous
+    local previous old
     previous=$(tests/tools/previous-package)
-    step tests/system/config-edits.sh "$amd64_package_dir"/*.deb "$previous"
+    old=$(tests/tools/previous-package 0.4.0)
+    step tests/system/config-edits.sh "$amd64_package_dir"/*.deb "$previous" "$old"
     step tests/system/reload.sh "$amd64_package_dir"/*.deb "$previous"
     step tests/system/profiles.sh "$amd64_package_dir"/*.deb
     step tests/system/maintenance/run.sh "$amd64_package_dir"/*.deb "$previous"
 }
 
 part_versions() { step tests/system/versions.sh "$amd64_package_dir"/*.deb; }
+
+# These machines boot like Raspberry Pi OS 13.
+part_boot() {
+    export DEBIAN_HOST_IMAGE=cloud-init
+    step tests/system/boot.sh "$amd64_package_dir"/*.deb
+    step tests/system/versions.sh "$amd64_package_dir"/*.deb rolling
+    step tests/system/upgrades.sh "$amd64_package_dir"/*.deb
+}
 
 # Tests on an emulated 32-bit ARM processor
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Tests that editing the configuration never leaves an output on or a board down, and that a waiting board finishes booting.
 #
-# Usage: tests/system/config-edits.sh PACKAGE.deb [OLD_PACKAGE.deb]
+# Usage: tests/system/config-edits.sh PACKAGE.deb [PREVIOUS.deb [OLD.deb]]
 #
-# With a package of the previous release, it also tests an upgrade and a refused downgrade, both with an invalid config file.
+# With a package of the previous release, it also tests a downgrade and an upgrade with an invalid config file. With an older
+# package, whose data must be converted, it tests an upgrade and a refused downgrade in the same way.
 # Requires root. The machine is a container run by tests/tools/debian-host.
 #
 # An output is a device that Solder switches. Here, a program writes each output's level to /var/lib/relay/NAME. When
@@ -19,7 +20,8 @@ set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
-old_package=${2:+$(realpath "$2")}
+previous_package=${2:+$(realpath "$2")}
+old_package=${3:+$(realpath "$3")}
 cd "$(dirname "$0")/../.."
 require_root
 # Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
@@ -97,11 +99,23 @@ SETUP
 
 if [ -n "$old_package" ]; then
     "$host" push $cellar "$package" /root/solder.deb
-    scenario 'a typo, then an upgrade'
+    scenario 'a typo, then an upgrade that converts the data'
     add_typo
     expect 'solder: saved /var/backups/solder/' $cellar dpkg -i /root/solder.deb
     expect off $cellar cat /var/lib/relay/pump
     expect_fallback directon
+fi
+
+if [ -n "$previous_package" ]; then
+    "$host" push $cellar "$previous_package" /root/previous.deb
+    run 'rm -rf /var/backups/solder'
+    for file in previous.deb solder.deb; do
+        scenario "a typo, then the installation of $file"
+        add_typo
+        run "dpkg -i /root/$file; ! test -e /var/backups/solder"
+        expect off $cellar cat /var/lib/relay/pump
+        expect_fallback directon
+    done
 fi
 
 # The relay programs run through the socket, so it must stay available until the outputs are off.

@@ -3,7 +3,8 @@
 #
 # Usage: tests/system/versions.sh PACKAGE.deb [SCENARIO...]
 #
-# The scenarios are rolling, single, refused and stopped. By default, all of them run.
+# The scenarios are rolling, converted, single, refused and stopped. By default, all of them run. `rolling` starts from the
+# previous release, whose data needs no conversion. The others start from older releases.
 #
 # Requires root. The machines are containers run by tests/tools/debian-host. tests/tools/previous-package builds the
 # earlier packages.
@@ -18,7 +19,7 @@ source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 shift
-[ $# -gt 0 ] || set -- rolling single refused stopped
+[ $# -gt 0 ] || set -- rolling converted single refused stopped
 cd "$(dirname "$0")/../.."
 require_root
 # shellcheck source=tests/system/machines.sh
@@ -161,12 +162,20 @@ check_downgrade_is_refused() {
     expect soup $kitchen solder get recipe
 }
 
-# Follows "Go back" in the manual.
+# Follows "Go back" in the manual, for data that was converted.
 go_back() {
     in_parallel run 'apt-get remove -qy solder; ! systemctl is-active radio'
     in_parallel run "$install_old; ! solder endpoint health"
     run $kitchen "solder restore $backup"
     join_others "--from-backup $backup"
+}
+
+# replace_package BOARD COMMAND: installs another version while the writers run, and checks the mixed cluster.
+replace_package() {
+    run "$1" "$2"
+    in_parallel wait_for_writes
+    wait_for_voters
+    in_parallel check_board
 }
 
 test_rolling() {
@@ -176,12 +185,28 @@ test_rolling() {
     in_parallel add_limit_and_singleton
     in_parallel start_writer
     for board in "${boards[@]}"; do
-        upgrade "$board"
-        in_parallel wait_for_writes
-        wait_for_voters
-        in_parallel check_board
+        replace_package "$board" "$install_new"
+    done
+    in_parallel check_limit_and_singleton
+    in_parallel run "! ls $backup"
+
+    say '== three boards go back one at a time, and keep all writes'
+    for board in "${boards[@]}"; do
+        replace_package "$board" 'apt-get install -qy --allow-downgrades /root/old.deb'
     done
     in_parallel check_writes
+    in_parallel check_limit_and_singleton
+}
+
+test_converted() {
+    say '== three stopped boards upgrade from 0.4.0'
+    set_up 0.4.0 $kitchen $hall $attic
+    in_parallel add_limit_and_singleton
+    in_parallel run "systemctl stop 'solder-singleton@*' solder"
+    in_parallel upgrade
+    in_parallel run 'systemctl start solder-singleton@radio'
+    wait_for_voters
+    in_parallel check_board
     in_parallel check_limit_and_singleton
 
     say '== the backup is private, and neither the timer nor a second installation touches it'
@@ -198,8 +223,8 @@ test_rolling() {
 }
 
 test_single() {
-    say '== a single board with users and another hostname upgrades, and goes back'
-    set_up '' $kitchen
+    say '== a single board with users and another hostname upgrades from 0.4.0, and goes back'
+    set_up 0.4.0 $kitchen
     add_limit_and_singleton $kitchen
     run $kitchen 'solder user add root:secret; solder user grant-role root root; solder auth enable; hostname renamed'
     upgrade $kitchen
