@@ -63,7 +63,7 @@ pub enum PinCall {
     IsOutput(u32),
     Pull(u32, Bias),
     /// Ignores changes that last for less than the second value, in microseconds. Returns 0 if the
-    /// line's settings are fixed, so that the caller must filter its changes.
+    /// line cannot do that, so that the caller must filter its changes.
     Filter(u32, u32),
     /// Returns 1 if the line is on.
     Read(u32),

@@ -125,7 +125,7 @@ impl DeviceAgent {
         })
     }
 
-    /// Returns false unless the line is a free input.
+    /// Returns false unless the line is a free input of a real chip.
     fn set_debounce(&mut self, line: u32, debounce: Duration) -> Result<bool, PinError> {
         let mut is_applied = false;
         self.configure_line(line, |device| {
@@ -134,7 +134,8 @@ impl DeviceAgent {
                 is_applied = true;
             }
         })?;
-        Ok(is_applied)
+        // Simulated lines ignore `debounce`.
+        Ok(is_applied && !self.lines.is_simulated())
     }
 
     /// Returns whether the line is on.

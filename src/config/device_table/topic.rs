@@ -150,21 +150,30 @@ impl Section<'_> {
 
     /// Finds a field in the notation of another tool, which selects nothing in Solder.
     pub(crate) fn foreign_field(&self, device: &str) -> Option<SettingMistake> {
-        let mistake = |key, typed: &str, corrected: String| SettingMistake {
+        let mistake = |key, typed: &str, fix| SettingMistake {
             device: device.to_owned(),
             key,
             problem: format!("{key} = {typed:?} is in the notation of another tool"),
-            fix: format!("write {key} = {corrected:?}"),
+            fix,
         };
 
         if let Ok(Some(field)) = self.field()
             && let Some(corrected) = respell_field(&field)
         {
-            return Some(mistake("field", &field, corrected));
+            let mut fix = match corrected.as_str() {
+                "" => "remove `field`, because the payload is the value".to_owned(),
+                _ => format!("write field = {corrected:?}"),
+            };
+            if field.starts_with("{{") {
+                fix += ". Replace any arithmetic or `not` with `scale`, `offset` or `active-low`";
+            }
+            return Some(mistake("field", &field, fix));
         }
+
         let filter = MessageFilter::parse(self.text("where")?).ok()?;
         let corrected = MessageFilter { field: respell_field(&filter.field)?, ..filter.clone() };
-        Some(mistake("where", &filter.to_string(), corrected.to_string()))
+        let fix = format!("write where = {:?}", corrected.to_string());
+        Some(mistake("where", &filter.to_string(), fix))
     }
 
     pub(crate) fn reject_foreign_field(&self) -> Result<(), ConfigError> {

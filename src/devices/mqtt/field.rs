@@ -56,11 +56,10 @@ fn child<'a>(json: &'a Value, key: &str) -> Option<&'a Value> {
     }
 }
 
-/// Returns Solder's spelling of a field that is written for another tool, such as `$.a[0]`.
+/// Returns Solder's spelling of a field that is written for another tool, such as `$.a[0]`. It is
+/// empty if the field stands for the whole payload.
 pub fn respell_field(field: &str) -> Option<String> {
-    // A template of Home Assistant may end with filters.
-    let template = field.strip_prefix("{{").and_then(|rest| rest.split(['|', '}']).next());
-    let mut path = template.map_or(field, str::trim);
+    let mut path = field.strip_prefix("{{").map_or(field, path_in_template);
 
     let is_path = |rest: &&str| rest.starts_with(['.', '[']);
     if let Some(rest) = FOREIGN_PREFIXES.iter().find_map(|it| path.strip_prefix(it).filter(is_path))
@@ -74,7 +73,20 @@ pub fn respell_field(field: &str) -> Option<String> {
     };
     // A path of jq begins with a dot.
     let respelled = dotted.trim_start_matches('.');
-    (respelled != field && !respelled.is_empty()).then(|| respelled.to_owned())
+    (respelled != field).then(|| respelled.to_owned())
+}
+
+/// Returns the first path in a template of Home Assistant, without the operators and filters around it.
+fn path_in_template(template: &str) -> &str {
+    let Some(start) = template.find("value_json") else { return "" };
+    let path = &template[start..];
+
+    let mut is_in_brackets = false;
+    let end = path.find(|char: char| {
+        is_in_brackets = char == '[' || (is_in_brackets && char != ']');
+        !is_in_brackets && !char.is_alphanumeric() && !"._]".contains(char)
+    });
+    &path[..end.unwrap_or(path.len())]
 }
 
 /// Replaces `[0]` and `['key']`. Other brackets belong to a key, as in `temperature [C]`.
@@ -168,6 +180,8 @@ mod tests {
             ("value_json.temperature", "temperature"),
             ("{{ value_json.a.b | float(0) }}", "a.b"),
             (r#"{{value_json["a"]["PM2.5"]}}"#, "a.PM2.5"),
+            ("{{ not value_json['a b'].c/10 }}", "a b.c"),
+            ("{{ value }}", ""),
             ("msg.payload.a", "a"),
             (".a.b", "a.b"),
             ("/a/0", "a.0"),

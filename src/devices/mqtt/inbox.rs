@@ -120,10 +120,13 @@ impl Inbox {
     pub fn take_retained_requests(&mut self, now: Instant) -> Vec<String> {
         let mut topics = BTreeSet::new();
         for device in &mut self.devices {
-            if device.request_at().is_some_and(|at| at <= now)
-                && let Some(sender) = &mut device.sender
-            {
-                sender.mark_requested();
+            let Some(sender) = &mut device.sender else { continue };
+            if sender.settles_at().is_none_or(|at| at > now) {
+                continue;
+            }
+
+            sender.settle();
+            if matches!(device.input.kind, MqttInputKind::Switch { .. }) {
                 topics.insert(device.input.topic.clone());
             }
         }
@@ -196,13 +199,8 @@ impl DeviceQueue {
     }
 
     fn due_at(&self) -> Option<Instant> {
-        self.deliver_at.into_iter().chain(self.request_at()).min()
-    }
-
-    /// Returns when to ask the broker for the retained state of a switch.
-    fn request_at(&self) -> Option<Instant> {
-        let is_switch = matches!(self.input.kind, MqttInputKind::Switch { .. });
-        self.sender.as_ref().filter(|_| is_switch)?.request_at()
+        let settles_at = self.sender.as_ref().and_then(Sender::settles_at);
+        self.deliver_at.into_iter().chain(settles_at).min()
     }
 
     fn sender_problem(&self) -> Option<NoValue> {

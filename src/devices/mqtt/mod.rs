@@ -63,8 +63,9 @@ use self::publisher::MqttPublisher;
 pub use self::subscriber::subscribe;
 use crate::View;
 
-/// The longest pause before the publisher reconnects.
-const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The longest pause before the publisher reconnects. After a power cut, a board is often up long
+/// before its network and its broker.
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@ pub(super) struct Sender {
     bridge: Option<Result<(), EffectError>>,
     /// From when the retained state can be trusted. `None`: the sender is not online.
     settled_at: Option<Instant>,
-    has_requested_state: bool,
+    has_settled: bool,
 }
 
 impl Sender {
@@ -42,7 +42,7 @@ impl Sender {
             availability: None,
             bridge: None,
             settled_at: None,
-            has_requested_state: false,
+            has_settled: false,
         }
     }
 
@@ -87,7 +87,7 @@ impl Sender {
             self.settled_at = None;
         } else if self.settled_at.is_none() {
             self.settled_at = Some(now + REPUBLISH_TIME);
-            self.has_requested_state = false;
+            self.has_settled = false;
         }
     }
 
@@ -104,13 +104,24 @@ impl Sender {
         self.settled_at.is_some_and(|at| at <= now)
     }
 
-    /// Returns when to ask the broker for the retained state, which is once per time online.
-    pub(super) fn request_at(&self) -> Option<Instant> {
-        self.settled_at.filter(|_| !self.has_requested_state)
+    /// Returns when to call `settle`, which is once per time online.
+    pub(super) fn settles_at(&self) -> Option<Instant> {
+        self.settled_at.filter(|_| !self.has_settled)
     }
 
-    pub(super) fn mark_requested(&mut self) {
-        self.has_requested_state = true;
+    /// By now, the broker has sent all retained messages that it lets this board read.
+    pub(super) fn settle(&mut self) {
+        self.has_settled = true;
+
+        let bridge_topic =
+            self.bridge_topic.as_ref().filter(|topic| topic.starts_with("zigbee2mqtt"));
+        if let Some(topic) = bridge_topic.filter(|_| self.bridge.is_none()) {
+            log::warn!(
+                "{topic} has no message, so {} would stay online if Zigbee2MQTT died. Check that \
+                 the broker's ACL allows the user in `mqtt` to read both topics",
+                self.topic
+            );
+        }
     }
 
     fn last_message(&mut self, topic: &str) -> Option<&mut Option<Result<(), EffectError>>> {

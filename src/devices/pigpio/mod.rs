@@ -22,7 +22,6 @@ mod protocol;
 mod remote;
 mod session;
 
-use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::time::Duration;
@@ -54,13 +53,6 @@ pub struct PigpioSettings {
     pub ignores_first_off: bool,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("--pigpio cannot listen on {address}: {source}")]
-pub struct PigpioBindError {
-    address: SocketAddr,
-    source: io::Error,
-}
-
 /// pigpiod writes voltages, so programs for an active-low relay invert their values themselves.
 pub fn double_inversion_warning(output: &str) -> String {
     format!(
@@ -68,10 +60,6 @@ pub fn double_inversion_warning(output: &str) -> String {
          active_high=False, off() would switch it on. Write active_high=True, and do not invert it \
          in any other program"
     )
-}
-
-pub fn bind(address: SocketAddr) -> Result<TcpListener, PigpioBindError> {
-    TcpListener::bind(address).map_err(|source| PigpioBindError { address, source })
 }
 
 /// Serves clients until the future is dropped.

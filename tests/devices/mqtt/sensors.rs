@@ -169,6 +169,22 @@ fn devices_have_values_only_while_their_sender_is_online() {
 
 #[test]
 #[ignore = "slow"]
+fn a_sensor_of_zigbee2mqtt_is_offline_while_zigbee2mqtt_is() {
+    let broker = MockBroker::start();
+    let topic = format!("{DOOR}/availability");
+    broker.publish_retained(&topic, r#"{"state":"online"}"#);
+    broker.publish_retained(DOOR, OPEN);
+    let cluster = start_cluster(1, &config(&broker.url(), &[door("door") + &availability(&topic)]));
+
+    wait_for_value(&cluster, "door", "on");
+    cluster.wait_for_log(0, "zigbee2mqtt/bridge/state has no message");
+
+    broker.publish_retained("zigbee2mqtt/bridge/state", r#"{"state":"offline"}"#);
+    wait_for_error(&cluster, "door", "offline, according to zigbee2mqtt/bridge/state");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_retained_state_neither_replaces_a_newer_one_nor_outlasts_max_age() {
     let broker = MockBroker::start();
     broker.publish_retained(STATUS, "online");

@@ -301,6 +301,17 @@ pub(crate) enum GpioCommand {
 pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResult {
     short_names::expand(&mut command, session).await?;
 
+    let reloads = matches!(
+        command,
+        GpioCommand::Add(_)
+            | GpioCommand::Edit(_)
+            | GpioCommand::Remove { .. }
+            | GpioCommand::Rename(_)
+    );
+    if reloads {
+        define::meaning::confirm_pending_edits(session).await?;
+    }
+
     match command {
         GpioCommand::List { board, all } => {
             list::print(&own_board::read_all_or_own(session).await?, board.as_deref(), all, session)

@@ -103,6 +103,14 @@ pub(crate) fn run(
     printer.print(&report)
 }
 
+pub(crate) fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
+    for warning in &new.warnings {
+        if old.is_none_or(|old| !old.warnings.contains(warning)) {
+            errln!("Warning: {warning}");
+        }
+    }
+}
+
 /// Warns of hardware and programs that the service's config files name, but that do not exist.
 pub(super) fn warn_of_missing_hardware() -> CliResult {
     let flags = Flags::default();

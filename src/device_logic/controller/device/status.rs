@@ -84,7 +84,7 @@ pub(super) enum Fault {
     #[error(transparent)]
     Driver(EffectError),
     #[error("{0}")]
-    Topic(TopicFault),
+    Topic(Box<TopicFault>),
     #[error("the sensor does not respond. Check its connection")]
     SensorTimeout,
     #[error("its value {0:e} is too large")]

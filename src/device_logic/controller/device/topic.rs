@@ -182,12 +182,12 @@ impl TopicState {
     }
 
     pub(super) fn fault(&self) -> Fault {
-        Fault::Topic(TopicFault {
+        Fault::Topic(Box::new(TopicFault {
             spec: self.spec.clone(),
             has_had_message: self.has_had_message,
             expired_after: self.spec.max_age.filter(|_| self.has_expired),
             cause: self.cause.clone(),
-        })
+        }))
     }
 
     pub(super) fn awaits_value(&self) -> bool {

@@ -59,7 +59,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
             hazards::confirm_replacement(&file.name, &found)?;
         }
         if let Some(old) = &old {
-            meaning::confirm(old, &new, &files.unit, &server).await?;
+            meaning::confirm(old, &new, &files.unit, session).await?;
         }
         files.commit(&file)?;
         print_dropped_settings(&old_table, &flags);

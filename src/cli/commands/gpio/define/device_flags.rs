@@ -74,7 +74,8 @@ pub(super) struct DeviceFlags(Vec<(&'static str, Value)>);
 
 impl DeviceFlags {
     pub(super) fn has_hardware(&self) -> bool {
-        HARDWARE_KEYS.iter().any(|key| self.contains(key))
+        // The config parser explains that `topic` needs `virtual`.
+        self.contains("topic") || HARDWARE_KEYS.iter().any(|key| self.contains(key))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'static str, &Value)> {

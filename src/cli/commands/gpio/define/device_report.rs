@@ -77,8 +77,9 @@ impl DeviceReport {
 
     /// Returns why the device does not work, if its board has reported that.
     pub(super) fn failure(&self) -> Option<&str> {
-        // A virtual number is unknown until it is set.
-        let state = self.state.as_ref().filter(|state| state.number.is_none())?;
+        // A virtual number is unknown until it is set, and a topic's device until its next message.
+        let state =
+            self.state.as_ref().filter(|state| state.number.is_none() && !state.has_topic())?;
         (!state.is_known() && !state.reason.is_empty()).then_some(state.reason.as_str())
     }
 
@@ -90,6 +91,8 @@ impl DeviceReport {
             );
         } else if let Some(state) = self.state.as_ref().filter(|state| state.is_known()) {
             output.line(format_args!("{device} is {}", with_unit(state)));
+        } else if let Some(state) = self.state.as_ref().filter(|state| state.has_topic()) {
+            output.line(format_args!("{device} has no value yet: {}", state.reason));
         } else if self.state.as_ref().is_some_and(|state| state.number.is_some()) {
             output.line(format_args!(
                 "{device} has no value yet. Set it with `solder gpio set {} NUMBER`",
@@ -120,7 +123,9 @@ async fn first_state(server: &LocalServer, device: &str) -> CliResult<Option<Dev
 
     loop {
         let state = server.overview().await?.devices.remove(device);
-        let is_final = |state: &DeviceState| state.is_known() || state.number.is_some();
+        let is_final = |state: &DeviceState| {
+            state.is_known() || (state.number.is_some() && !state.has_topic())
+        };
         if state.as_ref().is_some_and(is_final) || Instant::now() >= deadline {
             return Ok(state);
         }

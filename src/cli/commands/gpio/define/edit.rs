@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &EditArgs, session: &Session) -> CliResult {
 
     let changed = !edit.changes.is_empty();
     if changed {
-        edit.commit(&new, &server).await?;
+        edit.commit(&new, &server, session).await?;
     } else {
         // An earlier command may have been interrupted before its reload.
         edit.files.reload()?;
@@ -188,7 +188,7 @@ impl DeviceEdit {
     }
 
     /// Writes the file and reloads the service.
-    async fn commit(&self, new: &Settings, server: &LocalServer) -> CliResult {
+    async fn commit(&self, new: &Settings, server: &LocalServer, session: &Session) -> CliResult {
         let name = &self.file.name;
         let (devices, device) = self.device_in(new)?;
         if self.old_device().is_none_or(|old| old.line != device.line) {
@@ -207,7 +207,7 @@ impl DeviceEdit {
         }
 
         if let Some(old) = &self.old {
-            meaning::confirm(old, new, &self.files.unit, server).await?;
+            meaning::confirm(old, new, &self.files.unit, session).await?;
         }
 
         self.files.commit_in_place(&self.file)?;

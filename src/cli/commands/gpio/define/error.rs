@@ -71,6 +71,11 @@ pub(super) enum DefineError {
     ReplacementDeclined,
     #[error("nothing was changed")]
     EditDeclined,
+    #[error(
+        "nothing was applied. The config files still have that edit, so a restart would apply it. \
+         Undo it, or change the rules and limits"
+    )]
+    PendingEditDeclined,
     #[error("give a setting to change, or --unset SETTING. {name} now has:\n  {flags}")]
     NothingToEdit { name: String, flags: String },
     #[error("--unset: there is no setting {key:?}. The device has:\n  {flags}")]
@@ -171,7 +176,9 @@ impl DefineError {
             | Self::UnknownSetting { .. }
             | Self::SetAndUnset { .. }
             | Self::BareLineNumber { .. } => ErrorCode::Usage,
-            Self::ReplacementDeclined | Self::EditDeclined => ErrorCode::Interrupted,
+            Self::ReplacementDeclined | Self::EditDeclined | Self::PendingEditDeclined => {
+                ErrorCode::Interrupted
+            }
             Self::SharedFile { .. }
             | Self::LinkedFile { .. }
             | Self::KeyTooLong { .. }

@@ -13,7 +13,7 @@ use super::stored_keys::{StoredKey, StoredKeys};
 use crate::support::prompt;
 use crate::support::systemd::Unit;
 use crate::support::systemd::config_copy::ConfigCopy;
-use crate::{CliResult, GlobalArgs, Session};
+use crate::{CliResult, Session};
 
 /// A device whose values get another meaning.
 struct Redefinition<'a> {
@@ -29,43 +29,41 @@ pub(super) async fn confirm(
     old: &Settings,
     new: &Settings,
     unit: &Unit,
-    server: &LocalServer,
+    session: &Session,
 ) -> CliResult {
     let redefinitions = find_redefinitions(old, new);
     if redefinitions.is_empty() {
         return Ok(());
     }
 
-    let is_affected = match server.stored_keys_of(unit, new).await {
-        Ok(stored) => print_readers(&redefinitions, &server.board, &stored),
-        Err(error) => {
-            errln!(
-                "Warning: this changes what values mean to rules and limits, which cannot be listed: {error}"
-            );
-            true
-        }
+    let listing = async {
+        let server = LocalServer::find(session, unit, new, None).await?;
+        let stored = server.stored_keys_of(unit, new).await?;
+        CliResult::Ok(print_readers(&redefinitions, &server.board, &stored))
     };
+    let is_affected = listing.await.unwrap_or_else(|error| {
+        errln!(
+            "Warning: this changes the values that rules and limits read. Cannot list them: {error}"
+        );
+        true
+    });
+
     if is_affected && prompt::confirm("Continue?") == Some(false) {
         return Err(DefineError::EditDeclined.coded());
     }
     Ok(())
 }
 
-/// Like `confirm`, for the config files that `solder reload` is about to apply. The reload itself
-/// reports files that cannot be read or are invalid.
-pub(crate) fn confirm_reload(unit: &Unit, globals: GlobalArgs) -> CliResult {
+/// Like `confirm`, for the edits in the config files that the running service does not have yet.
+/// Any command that reloads the service applies them. The reload itself reports invalid files.
+pub(crate) async fn confirm_pending_edits(session: &Session) -> CliResult {
+    let Some(unit) = Unit::find().filter(|unit| unit.is_running) else { return Ok(()) };
     let Some(ConfigCopy { sources, .. }) = ConfigCopy::current() else { return Ok(()) };
     let edited = sources.with_current_files().and_then(|sources| sources.settings());
     let (Ok(old), Ok(new)) = (sources.settings(), edited) else { return Ok(()) };
-    if find_redefinitions(&old, &new).is_empty() {
-        return Ok(());
-    }
 
-    let session = Session::new(globals, true, false)?;
-    async_io::block_on(async {
-        let server = LocalServer::find(&session, unit, &new, None).await?;
-        confirm(&old, &new, unit, &server).await
-    })
+    let confirmed = confirm(&old, &new, &unit, session).await;
+    confirmed.map_err(|_| DefineError::PendingEditDeclined.coded())
 }
 
 fn find_redefinitions<'a>(old: &'a Settings, new: &Settings) -> Vec<Redefinition<'a>> {

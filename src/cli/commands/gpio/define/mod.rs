@@ -31,6 +31,7 @@ use solder_devices::validate_name;
 
 use self::device_flags::DeviceFlags;
 use super::quote;
+use crate::commands::server::check_config::print_new_warnings;
 use crate::{CliError, CliResult, ErrorCode};
 
 /// Writes a device's name as a key of the config file.
@@ -71,12 +72,4 @@ fn reject_mistakes(
         return Ok(());
     }
     Err(CliError::other(messages.join("\n")).with_code(ErrorCode::InvalidConfig))
-}
-
-fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
-    for warning in &new.warnings {
-        if old.is_none_or(|old| !old.warnings.contains(warning)) {
-            errln!("Warning: {warning}");
-        }
-    }
 }

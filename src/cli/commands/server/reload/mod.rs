@@ -86,28 +86,42 @@ pub(crate) fn run(globals: GlobalArgs, printer: Printer) -> CliResult {
 fn ask_systemd(globals: GlobalArgs, printer: Printer) -> CliResult {
     // A copy of the unit under another name must not reload `solder.service` in its place.
     let is_in_other_unit = env::var_os("MAINPID").is_some();
-    let Some(unit) = Unit::find().filter(|_| !is_in_other_unit) else {
+    if is_in_other_unit || Unit::find().is_none() {
         return Err(CliError::other(
             "this command reloads only solder.service. To reload another server, send it SIGHUP",
         )
         .with_code(ErrorCode::Unsupported));
-    };
+    }
     if !geteuid().is_root() {
         return Err(CliError::other("only root can reload the service. Run `sudo solder reload`")
             .with_code(ErrorCode::PermissionDenied));
     }
 
+    // A broken login or endpoint must not prevent a reload, which needs neither.
     #[cfg(feature = "gpio")]
-    crate::commands::gpio::define::meaning::confirm_reload(&unit, globals)?;
+    if let Ok(session) = crate::Session::new(globals, true, false) {
+        async_io::block_on(crate::commands::gpio::define::meaning::confirm_pending_edits(
+            &session,
+        ))?;
+    }
 
     let before = ConfigCopy::current();
     let report = ReloadReport { summary: reload_with_summary()? };
     // Without root's copy, nothing shows that the server already had these files.
     let copies = before.zip(ConfigCopy::current());
-    let changed = copies.is_none_or(|(old, new)| !old.sources.has_same_files(&new.sources));
+    let changed =
+        copies.as_ref().is_none_or(|(old, new)| !old.sources.has_same_files(&new.sources));
     printer.print_change(&report, changed)?;
 
     // The reload has succeeded, even if the files have become invalid since.
+    if let Some((old, new)) = copies
+        && let Ok(new) = new.sources.for_restart().settings()
+    {
+        super::check_config::print_new_warnings(
+            old.sources.for_restart().settings().ok().as_ref(),
+            &new,
+        );
+    }
     let _ = super::check_config::warn_of_missing_hardware();
     Ok(())
 }
