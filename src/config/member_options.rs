@@ -18,11 +18,9 @@ const INITIAL_MAP_BYTES: u64 = 64 << 20;
 /// WAL and database.
 pub fn member_options(settings: &Settings) -> board::Options {
     board::Options {
-        // `pin`, the hash of an administrator's CA certificate, is filled in once that file has
-        // been read.
         https: board::HttpsOptions {
+            listen: settings.clients.listen_client.clone(),
             port: settings.clients.https_port(),
-            pin: None,
             policy: settings.clients.tls_policy,
         },
         name: settings.name.clone(),

@@ -3,37 +3,93 @@
 //! Clients may have been told to trust the certificate, so a restart keeps it. Startup replaces it
 //! only if it is missing, has expired, or does not match its key. The last case includes a power
 //! cut between the two writes. From then on, the files are served like those of `--cert-file`.
+//!
+//! The exception is an [`EarlyCertificate`], which other machines cannot have seen yet.
 
 use std::fs::DirBuilder;
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
+use async_io::Timer;
 use rustls::crypto::ring;
 use rustls::sign::CertifiedKey;
+use solder_base::blocking::unblock;
 use solder_base::input::Url;
 use solder_base::system::{host_name, sync_directory, write_atomic};
 use solder_base::tls::{self, Clock, Validity};
 use solder_cluster::board::addresses;
+use solder_cluster::member::Member;
 use solder_config::{CertificateSource, ClientSettings, ClientTls};
 
 use super::error::ServeError;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
-/// Generates the certificate if necessary. The caller must hold the data directory's lock.
-pub(super) fn ensure_certificate(settings: &ClientSettings) -> Result<(), ServeError> {
-    let Some(files) = &settings.client_tls else { return Ok(()) };
-    let CertificateSource::SelfSigned { validity_years } = files.source else { return Ok(()) };
+/// How long a router may need to boot. After that, the board is taken to run without a network, and
+/// its own programs may have come to trust the certificate.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(600);
 
-    let now = Duration::from_secs(Clock(SystemTime::now).now().as_secs());
-    if stored_validity(files).is_some_and(|validity| now.as_secs() < validity.not_after_s) {
-        return Ok(());
+/// Short, because the programs that wait for the network start as soon as the address arrives.
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A certificate that was generated before DHCP had answered.
+pub(super) struct EarlyCertificate {
+    settings: ClientSettings,
+    /// This board's addresses in the certificate. An IPv6 address often arrives first.
+    addresses: Vec<IpAddr>,
+    deadline: Instant,
+}
+
+impl EarlyCertificate {
+    /// Waits for a new address, and replaces the files. Returns false if the certificate is final.
+    pub(super) async fn add_next_address(&mut self, member: &Member) -> bool {
+        loop {
+            // An access token pins the certificate.
+            let is_pinned = member.auth().has_client_tokens();
+            if is_pinned || has_ipv4(&self.addresses) || Instant::now() > self.deadline {
+                return false;
+            }
+
+            let current = addresses();
+            if current.iter().any(|address| !self.addresses.contains(address)) {
+                self.addresses = current;
+                break;
+            }
+            Timer::after(ADDRESS_POLL_INTERVAL).await;
+        }
+
+        let (settings, addresses) = (self.settings.clone(), self.addresses.clone());
+        let generated = unblock(move || generate(&settings, &addresses)).await;
+        generated.inspect_err(|error| log::warn!("{error}")).is_ok()
+    }
+}
+
+/// Generates the certificate if necessary. The caller must hold the data directory's lock.
+pub(super) fn ensure_certificate(
+    settings: &ClientSettings,
+) -> Result<Option<EarlyCertificate>, ServeError> {
+    let Some((files, _)) = self_signed_files(settings) else { return Ok(None) };
+    if stored_validity(files).is_some_and(|validity| now().as_secs() < validity.not_after_s) {
+        return Ok(None);
     }
 
-    let expires_at = now + YEAR * validity_years;
-    let (certificate, key) = tls::self_signed(hosts(settings), Some(expires_at))?;
+    let addresses = addresses();
+    generate(settings, &addresses)?;
+    if has_ipv4(&addresses) {
+        return Ok(None);
+    }
+
+    let deadline = Instant::now() + ADDRESS_TIMEOUT;
+    Ok(Some(EarlyCertificate { settings: settings.clone(), addresses, deadline }))
+}
+
+fn generate(settings: &ClientSettings, addresses: &[IpAddr]) -> Result<(), ServeError> {
+    let Some((files, lifetime)) = self_signed_files(settings) else { return Ok(()) };
+
+    let (certificate, key) = tls::self_signed(hosts(settings, addresses), Some(now() + lifetime))?;
     for (path, text) in [
         (&files.key, tls::pem("PRIVATE KEY", key.secret_der())),
         (&files.cert, tls::pem("CERTIFICATE", &certificate)),
@@ -46,6 +102,21 @@ pub(super) fn ensure_certificate(settings: &ClientSettings) -> Result<(), ServeE
     Ok(())
 }
 
+/// The files of `--auto-tls`, and the lifetime of a new certificate.
+fn self_signed_files(settings: &ClientSettings) -> Option<(&ClientTls, Duration)> {
+    let files = settings.client_tls.as_ref()?;
+    let CertificateSource::SelfSigned { validity_years } = files.source else { return None };
+    Some((files, YEAR * validity_years))
+}
+
+fn now() -> Duration {
+    Duration::from_secs(Clock(SystemTime::now).now().as_secs())
+}
+
+fn has_ipv4(addresses: &[IpAddr]) -> bool {
+    addresses.iter().any(IpAddr::is_ipv4)
+}
+
 /// Returns `None` unless the files hold a certificate and its key.
 fn stored_validity(files: &ClientTls) -> Option<Validity> {
     let chain = tls::read_certificates(&files.cert).ok()?;
@@ -55,9 +126,9 @@ fn stored_validity(files: &ClientTls) -> Option<Validity> {
 }
 
 /// The names and addresses under which clients may know this board.
-fn hosts(settings: &ClientSettings) -> Vec<String> {
+fn hosts(settings: &ClientSettings, addresses: &[IpAddr]) -> Vec<String> {
     let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), host_name()];
-    hosts.extend(addresses().iter().map(ToString::to_string));
+    hosts.extend(addresses.iter().map(ToString::to_string));
     hosts.extend(settings.listen_client.iter().map(|address| address.ip().to_string()));
     for url in &settings.advertise_client_urls {
         if let Ok(url) = Url::parse(url) {

@@ -19,8 +19,8 @@ use solder_config::{Dialect, Settings, member_options};
 use solder_peer::TlsIdentity;
 
 use super::error::ServeError;
+use super::notify;
 use super::reload::CurrentSettings;
-use super::{https, notify};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,16 +40,13 @@ pub(super) fn open(settings: &Settings, error: ServeError) -> Result<OpenedMembe
     };
 
     // An operator is waiting for the result of --force-new-cluster.
-    let mut options = member_options(settings);
+    let options = member_options(settings);
     if options.recovery.force_new_cluster && !options.recovery.is_force_persistent {
         return Err(error);
     }
 
     // Only remote clients need these files.
     let keys = TlsIdentity::open(&board::tls_dir(&settings.data_dir)).ok().flatten();
-    if let Some(files) = &settings.clients.client_tls {
-        options.https.pin = https::certificate_pin(files).ok();
-    }
 
     match open_without_storage(options, failure) {
         Ok(opened) => Ok(opened.with_board_tls(keys.filter(TlsIdentity::has_certificate))),

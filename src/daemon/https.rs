@@ -29,6 +29,7 @@ use solder_cluster::member::Member;
 use solder_config::{CertificateSource, ClientTls, Settings};
 use solder_http::{CertificateSlot, HttpServer, Listener};
 
+use super::auto_tls::EarlyCertificate;
 use super::error::ServeError;
 use super::readiness::until_ready;
 
@@ -44,13 +45,33 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The certificate in the files of `--cert-file` or `--auto-tls`.
 pub(super) struct ProvidedCert {
-    config: Reloadable<Arc<ServerConfig>>,
+    files: Reloadable<LoadedCert>,
+    early: Option<EarlyCertificate>,
     pub(super) client_filter: CertificateFilter,
+}
+
+/// One version of those files.
+#[derive(Clone)]
+pub(super) struct LoadedCert {
+    config: Arc<ServerConfig>,
+    /// The SHA-256 of the certificate that clients pin: the last in the chain, which is the CA's if
+    /// it is included.
+    pin: [u8; 32],
+}
+
+impl LoadedCert {
+    pub(super) fn install(self, member: &Member, slot: &CertificateSlot) {
+        install(slot, Some(self.config));
+        member.auth().set_provided_pin(self.pin);
+    }
 }
 
 impl ProvidedCert {
     /// Loads the certificate files, if the settings name any.
-    pub(super) fn load(settings: &Settings) -> Result<Option<ProvidedCert>, ServeError> {
+    pub(super) fn load(
+        settings: &Settings,
+        early: Option<EarlyCertificate>,
+    ) -> Result<Option<ProvidedCert>, ServeError> {
         let Some(files) = settings.clients.client_tls.clone() else { return Ok(None) };
 
         let mut paths = vec![files.cert.clone(), files.key.clone()];
@@ -66,30 +87,38 @@ impl ProvidedCert {
             if let Some(path) = &files.trusted_ca {
                 tls::warn_about_non_signers(path, &tls::read_certificates(path)?);
             }
-            load_config(&files, filter.clone(), policy, clock)
+            load_files(&files, filter.clone(), policy, clock)
         };
-        let config = Reloadable::load("certificates for clients", paths, clock, load)?;
-        Ok(Some(ProvidedCert { config, client_filter }))
+        let files = Reloadable::load("certificates for clients", paths, clock, load)?;
+        Ok(Some(ProvidedCert { files, early, client_filter }))
     }
 
-    /// Installs the certificate, after rereading its files if they have changed.
-    pub(super) fn install(&mut self, slot: &CertificateSlot) {
-        install(slot, Some(self.config.current()));
-        self.config.warn_about_expiry();
+    /// Returns the certificate, after rereading its files if they have changed.
+    pub(super) fn current(&mut self) -> LoadedCert {
+        let cert = self.files.current();
+        self.files.warn_about_expiry();
+        cert
     }
 
-    /// Repeats `install` periodically, off the main thread.
-    async fn keep_installed(mut self, slot: CertificateSlot) {
+    /// Installs each new version of the files.
+    async fn keep_installed(mut self, member: &Member, slot: &CertificateSlot) {
+        if let Some(mut early) = self.early.take() {
+            while early.add_next_address(member).await {
+                self = self.reinstall(member, slot).await;
+            }
+        }
+
         loop {
             Timer::after(RELOAD_INTERVAL).await;
-
-            let slot = slot.clone();
-            let reload = move || {
-                self.install(&slot);
-                self
-            };
-            self = unblock(reload).await;
+            self = self.reinstall(member, slot).await;
         }
+    }
+
+    /// Reads the files off the main thread.
+    async fn reinstall(mut self, member: &Member, slot: &CertificateSlot) -> ProvidedCert {
+        let (cert, provided) = unblock(move || (self.current(), self)).await;
+        cert.install(member, slot);
+        provided
     }
 }
 
@@ -118,17 +147,18 @@ pub(super) fn slot_while_waiting(settings: &Settings) -> CertificateSlot {
 
 fn load_once(files: &ClientTls, policy: ClientPolicy) -> Result<Arc<ServerConfig>, ServeError> {
     let filter = CertificateFilter::load(&files.rules)?;
-    let (config, _expiry) = load_config(files, filter, policy, Clock(SystemTime::now))?;
-    Ok(config)
+    let (cert, _expiry) = load_files(files, filter, policy, Clock(SystemTime::now))?;
+    Ok(cert.config)
 }
 
-fn load_config(
+fn load_files(
     files: &ClientTls,
     filter: CertificateFilter,
     policy: ClientPolicy,
     clock: Clock,
-) -> Result<(Arc<ServerConfig>, Expiry), ServeError> {
+) -> Result<(LoadedCert, Expiry), ServeError> {
     let chain = tls::read_certificates(&files.cert)?;
+    let pin = tls::sha256(chain.last().expect("a certificate file has at least one certificate"));
     let expiry = tls::expiries(&files.cert, &chain).min();
     let client_authorities = match &files.trusted_ca {
         Some(path) => tls::read_certificates(path)?,
@@ -144,15 +174,7 @@ fn load_config(
             source: Box::new(error),
         }
     })?;
-    Ok((config, expiry))
-}
-
-/// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the
-/// CA's if it is included.
-pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], ServeError> {
-    let chain = tls::read_certificates(&files.cert)?;
-    let last = chain.last().expect("a certificate file has at least one certificate");
-    Ok(tls::sha256(last))
+    Ok((LoadedCert { config, pin }, expiry))
 }
 
 fn install(slot: &CertificateSlot, config: Option<Arc<ServerConfig>>) {
@@ -171,7 +193,7 @@ pub(super) async fn serve(
 
     let listening = manage_listeners(&member, &server, &settings);
     match provided {
-        Some(provided) => future::or(provided.keep_installed(slot), listening).await,
+        Some(provided) => future::or(provided.keep_installed(&member, &slot), listening).await,
         None => {
             let is_always_needed = settings.clients.listen_urls.iter().any(|url| url.is_tls);
             future::or(keep_cluster_cert(&member, &slot, is_always_needed), listening).await;

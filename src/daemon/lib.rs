@@ -175,8 +175,9 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
         Ok(opened) => opened,
         Err(error) => (failed_storage::open(settings, error)?, StartupOutcome::default()),
     };
-    let StartupOutcome { peers, peer_addresses, founding, warnings, has_other_url } = outcome;
-    let cert = ProvidedCert::load(settings)?;
+    let StartupOutcome { peers, peer_addresses, founding, early_cert, warnings, has_other_url } =
+        outcome;
+    let cert = ProvidedCert::load(settings, early_cert)?;
     let missing_addresses = addresses::find_missing(sockets.addresses().chain(peer_addresses));
 
     // The member makes progress only while `engine` is polled.
@@ -224,6 +225,7 @@ struct StartupOutcome {
     peers: Option<Peers>,
     peer_addresses: Vec<SocketAddr>,
     founding: Option<FounderState>,
+    early_cert: Option<auto_tls::EarlyCertificate>,
     warnings: Vec<Condition>,
     /// --discovery names a cluster other than the one whose data this board has.
     has_other_url: bool,
@@ -235,13 +237,10 @@ fn open_member(
     waiting: &WaitingServer<'_>,
     executor: &Executor,
 ) -> Result<(OpenedMember, StartupOutcome), ServeError> {
-    let StartupPlan { dir_lock, mut options, board_keys, tls, listen, founding, ignored_url } =
+    let StartupPlan { dir_lock, options, board_keys, tls, listen, founding, ignored_url } =
         startup::prepare(settings, waiting)?;
 
-    auto_tls::ensure_certificate(&settings.clients)?;
-    if let Some(files) = &settings.clients.client_tls {
-        options.https.pin = Some(https::certificate_pin(files)?);
-    }
+    let early_cert = auto_tls::ensure_certificate(&settings.clients)?;
 
     // Peer listeners are bound only now. Until then, other boards get "connection refused"
     // immediately instead of waiting for a timeout.
@@ -257,8 +256,14 @@ fn open_member(
     let peer_options = options::peer_options(tls, &opened);
     let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;
 
-    let outcome =
-        StartupOutcome { peers: Some(peers), peer_addresses, founding, warnings, has_other_url };
+    let outcome = StartupOutcome {
+        peers: Some(peers),
+        peer_addresses,
+        founding,
+        early_cert,
+        warnings,
+        has_other_url,
+    };
     Ok((opened, outcome))
 }
 

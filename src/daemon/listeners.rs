@@ -191,7 +191,7 @@ impl HttpTasks {
         let slot = solder_http::CertificateSlot::default();
         let mut client_options = options::http_options(settings, Some(slot.clone()));
         if let Some(cert) = &mut cert {
-            cert.install(&slot);
+            cert.current().install(member, &slot);
             client_options.client_filter = cert.client_filter.clone();
         }
 

@@ -23,7 +23,7 @@ mod unit_token;
 mod url;
 mod users;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -52,6 +52,8 @@ pub struct Access {
     certificates: Rc<Certificates>,
     /// Creates the cluster's CA if the first access token needs one.
     joining: Rc<Joining>,
+    /// What clients must pin while the board serves a certificate from a file.
+    provided_pin: Cell<Option<[u8; 32]>>,
     cache: RefCell<TokenCache>,
     logins: RefCell<Logins>,
     unit_tokens: RefCell<UnitTokens>,
@@ -73,6 +75,7 @@ impl Access {
             engine,
             certificates,
             joining,
+            provided_pin: Cell::default(),
             cache: RefCell::default(),
             logins: RefCell::default(),
             unit_tokens: RefCell::default(),
@@ -105,7 +108,7 @@ impl Access {
     }
 
     /// Returns whether any client has an access token. The boards' own tokens do not count.
-    pub(crate) fn has_client_tokens(&self) -> bool {
+    pub fn has_client_tokens(&self) -> bool {
         self.cache.borrow().has_client_tokens()
     }
 

@@ -14,7 +14,6 @@
 //! *code* that logs a browser in to the web UI (see `browser_login`). Each board also has its own
 //! token (see `board_token`).
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -106,11 +105,15 @@ impl Access {
         })
     }
 
+    /// Makes new tokens pin the certificate with this SHA-256, instead of the cluster's CA.
+    pub fn set_provided_pin(&self, pin: [u8; 32]) {
+        self.provided_pin.set(Some(pin));
+    }
+
     /// Returns the fingerprint that clients must pin: `PIN` in the URL. Creates the cluster's CA if
     /// necessary.
     async fn ensure_https_ca(&self) -> Result<String, AccessError> {
-        // The option is set if the operator has configured a certificate for HTTPS.
-        if let Some(pin) = self.engine.options().https.pin {
+        if let Some(pin) = self.provided_pin.get() {
             return Ok(hex(pin));
         }
 
@@ -166,8 +169,7 @@ impl Access {
     }
 
     fn has_https_certificate(&self) -> bool {
-        let is_configured = self.engine.options().https.pin.is_some();
-        is_configured || !self.certificates.https_key().is_empty()
+        self.provided_pin.get().is_some() || !self.certificates.https_key().is_empty()
     }
 
     /// Waits for a condition that also depends on this board's HTTPS key.
@@ -296,12 +298,12 @@ impl Access {
 
     /// Returns the HTTPS addresses of this board, followed by those of other boards.
     pub(super) fn client_hosts(&self) -> Vec<String> {
-        let port = self.engine.options().https.port;
+        let https = &self.engine.options().https;
         // Leave half of the list for other boards, so that the client can fail over.
         let own_hosts = addresses()
             .into_iter()
             .take(HOSTS_MAX / 2)
-            .map(|address| SocketAddr::new(address, port).to_string());
+            .map(|address| https.address_on(address).to_string());
         let other_hosts = MembershipHandle::internal(&self.engine)
             .others()
             .flat_map(|member| member.client_urls)
@@ -309,7 +311,7 @@ impl Access {
         let mut hosts = distinct(own_hosts.chain(other_hosts));
 
         if hosts.is_empty() {
-            hosts.push(format!("localhost:{port}"));
+            hosts.push(format!("localhost:{}", https.port));
         }
         hosts.truncate(HOSTS_MAX);
         hosts

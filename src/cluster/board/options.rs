@@ -237,12 +237,21 @@ impl Default for LimitOptions {
 }
 
 /// The settings for serving clients over HTTPS.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpsOptions {
+    /// The addresses of `--listen-client-urls`.
+    pub listen: Vec<SocketAddr>,
+    /// The port on this board's other addresses.
     pub port: u16,
-    /// SHA-256 of the CA certificate, if an administrator provides the certificates.
-    pub pin: Option<[u8; 32]>,
     pub policy: ClientPolicy,
+}
+
+impl HttpsOptions {
+    /// Where clients reach HTTPS on one of this board's addresses.
+    pub(crate) fn address_on(&self, ip: IpAddr) -> SocketAddr {
+        let covers_ip = |address: &&SocketAddr| address.ip().is_unspecified() || address.ip() == ip;
+        SocketAddr::new(ip, self.listen.iter().find(covers_ip).map_or(self.port, SocketAddr::port))
+    }
 }
 
 /// Names and their peer URLs.

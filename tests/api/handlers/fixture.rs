@@ -110,13 +110,15 @@ fn run_server(
     ready: mpsc::Sender<SocketAddr>,
     stop: Receiver<()>,
 ) {
-    let mut options = board::Options::new(dir.join("data"));
+    let options = board::Options::new(dir.join("data"));
+    // `None` means no network for peers. `engine` is the member's main loop.
+    let (member, engine) = startup::open(options).unwrap().start(None);
     // The pin is the hash of the HTTPS CA, which the server puts into the URL of each access token.
     // With a pin, the board creates no CA of its own. The tests' TLS clients accept any
     // certificate, so zeros will do.
-    options.https.pin = config.http.certificate.is_some().then_some([0; 32]);
-    // `None` means no network for peers. `engine` is the member's main loop.
-    let (member, engine) = startup::open(options).unwrap().start(None);
+    if config.http.certificate.is_some() {
+        member.auth().set_provided_pin([0; 32]);
+    }
     // The listener accepts plain HTTP, and also TLS if the config has a certificate.
     let requires_tls = false;
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), requires_tls).unwrap();

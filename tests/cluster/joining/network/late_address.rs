@@ -118,6 +118,33 @@ fn members_that_restart_without_addresses_get_certificates_for_their_new_address
 }
 
 #[test]
+#[ignore = "needs root and curl"]
+fn auto_tls_adds_the_first_address_unless_a_token_pins_the_certificate() {
+    let mut lan = LanFixture::with_boards(2);
+    for board in lan.all() {
+        disconnect(&lan, board);
+        let listen = "--listen-client-urls=http://127.0.0.1:2379,https://0.0.0.0:4001";
+        lan.start_with(board, &["--auto-tls", listen]);
+    }
+    let certificates =
+        [0, 1].map(|board| lan.server(board).data_dir().join("fixtures/client/cert.pem"));
+    let early_url = lan.cli(1).ok("access new early");
+    let pinned = std::fs::read(&certificates[1]).unwrap();
+
+    connect(&mut lan, 1);
+    connect(&mut lan, 0);
+
+    let verify = format!("--no-insecure --cacert {:?}", certificates[0]);
+    lan.curl(0).retry(format!("{verify} https://10.77.0.1:4001/version"));
+    let url = lan.cli(0).ok("access new laptop");
+    assert_contains(&url, "https://10.77.0.1:4001/");
+    lan.cli(1).endpoint(url.trim()).ok("put lamp on");
+
+    lan.cli(1).endpoint(early_url.trim()).ok("put lamp on");
+    assert_eq!(std::fs::read(&certificates[1]).unwrap(), pinned);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn boards_join_by_address_and_by_mdns() {
     let mut lan = LanFixture::with_boards(3);
