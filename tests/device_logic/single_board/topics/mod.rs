@@ -35,7 +35,7 @@ use crate::sim::Counts;
 use crate::sim::runner::assert_coverage;
 use crate::time::{millis, secs};
 
-const SEEDS: Range<u64> = 0..90;
+const SEEDS: Range<u64> = 0..450;
 
 /// The board receives one packet in this time.
 const TICK: Duration = millis(25);
