@@ -69,7 +69,7 @@ part_seeds() {
     step run_seeds 500..4000 device_logic invariants_hold_under_random_faults
     step run_seeds 1500..4000 device_logic priorities::hardware_matches_the_model
     step run_seeds 300..2000 device_logic stale_data::no_output_is_on_because_of_stale_data
-    step run_seeds 90..1000 device_logic single_board::topics::no_output_is_on_because_of_a_dead_sender
+    step run_seeds 450..1500 device_logic single_board::topics::no_output_is_on_because_of_a_dead_sender
 }
 
 # System tests of the release binary
