@@ -9,7 +9,7 @@
 //! connections.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -24,9 +24,9 @@ use solder_base::tls::{
     self, CertificateFilter, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings,
 };
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
-use solder_cluster::board::addresses;
+use solder_cluster::board::{HttpsOptions, addresses};
 use solder_cluster::member::Member;
-use solder_config::{CertificateSource, ClientTls, Settings};
+use solder_config::{CertificateSource, ClientTls, Settings, member_options};
 use solder_http::{CertificateSlot, HttpServer, Listener};
 
 use super::auto_tls::EarlyCertificate;
@@ -191,7 +191,8 @@ pub(super) async fn serve(
 ) {
     until_ready(&member).await;
 
-    let listening = manage_listeners(&member, &server, &settings);
+    let options = member_options(&settings).https;
+    let listening = manage_listeners(&member, &server, &options);
     match provided {
         Some(provided) => future::or(provided.keep_installed(&member, &slot), listening).await,
         None => {
@@ -221,11 +222,11 @@ async fn keep_cluster_cert(member: &Member, slot: &CertificateSlot, is_always_ne
 }
 
 /// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
-async fn manage_listeners(member: &Member, server: &HttpServer, settings: &Settings) {
+async fn manage_listeners(member: &Member, server: &HttpServer, options: &HttpsOptions) {
     loop {
         until_token_exists(member).await;
 
-        let mut listeners = HttpsListeners { member, server, settings, open: BTreeMap::new() };
+        let mut listeners = HttpsListeners { member, server, options, open: BTreeMap::new() };
         future::or(until_unused(member), listeners.follow_addresses()).await;
 
         listeners.close_all_except(&[]);
@@ -257,7 +258,7 @@ async fn until_unused(member: &Member) {
 struct HttpsListeners<'a> {
     member: &'a Member,
     server: &'a HttpServer,
-    settings: &'a Settings,
+    options: &'a HttpsOptions,
     /// The address of the listener for each IP address.
     open: BTreeMap<IpAddr, ListenAddress>,
 }
@@ -293,15 +294,13 @@ impl HttpsListeners<'_> {
     }
 
     fn is_served(&self, ip: IpAddr) -> bool {
-        let covers_ip = |address: &SocketAddr| address.ip().is_unspecified() || address.ip() == ip;
-        self.open.contains_key(&ip) || self.settings.clients.listen_client.iter().any(covers_ip)
+        self.open.contains_key(&ip) || self.options.listener_for(ip).is_some()
     }
 
     fn listen_on(&mut self, ip: IpAddr) {
-        let port = self.settings.clients.https_port();
         let needs_tls = true;
 
-        match Listener::bind(SocketAddr::new(ip, port), needs_tls) {
+        match Listener::bind(self.options.address_on(ip), needs_tls) {
             Ok(listener) => {
                 let address = listener.address().clone();
                 log::info!("serving clients that have an access token at https://{address}");

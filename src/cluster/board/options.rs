@@ -247,10 +247,15 @@ pub struct HttpsOptions {
 }
 
 impl HttpsOptions {
+    /// The listener of `--listen-client-urls` that accepts connections to this address.
+    pub fn listener_for(&self, ip: IpAddr) -> Option<&SocketAddr> {
+        self.listen.iter().find(|address| address.ip().is_unspecified() || address.ip() == ip)
+    }
+
     /// Where clients reach HTTPS on one of this board's addresses.
-    pub(crate) fn address_on(&self, ip: IpAddr) -> SocketAddr {
-        let covers_ip = |address: &&SocketAddr| address.ip().is_unspecified() || address.ip() == ip;
-        SocketAddr::new(ip, self.listen.iter().find(covers_ip).map_or(self.port, SocketAddr::port))
+    pub fn address_on(&self, ip: IpAddr) -> SocketAddr {
+        let port = self.listener_for(ip).map_or(self.port, SocketAddr::port);
+        SocketAddr::new(ip, port)
     }
 }
 
