@@ -4,7 +4,7 @@
 //! only if it is missing, has expired, or does not match its key. The last case includes a power
 //! cut between the two writes. From then on, the files are served like those of `--cert-file`.
 //!
-//! The exception is an [`EarlyCertificate`], which other machines cannot have seen yet.
+//! Only an [`EarlyCertificate`] is replaced while the server runs.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use solder_base::blocking::unblock;
 use solder_base::input::Url;
@@ -28,8 +29,8 @@ use super::error::ServeError;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
-/// How long a router may need to boot. After that, the board is taken to run without a network, and
-/// its own programs may have come to trust the certificate.
+/// How long a router may need to boot. After that, the certificate stays, because programs on the
+/// board may already trust it.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Short, because the programs that wait for the network start as soon as the address arrives.
@@ -37,15 +38,15 @@ const ADDRESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A certificate that was generated before DHCP had answered.
 pub(super) struct EarlyCertificate {
-    settings: ClientSettings,
+    generator: Generator,
     /// This board's addresses in the certificate. An IPv6 address often arrives first.
     addresses: Vec<IpAddr>,
     deadline: Instant,
 }
 
 impl EarlyCertificate {
-    /// Waits for a new address, and replaces the files. Returns false if the certificate is final.
-    pub(super) async fn add_next_address(&mut self, member: &Member) -> bool {
+    /// Waits until the board has a new address. Returns false if the certificate is final.
+    pub(super) async fn wait_for_address(&mut self, member: &Member) -> bool {
         loop {
             // An access token pins the certificate.
             let is_pinned = member.auth().has_client_tokens();
@@ -56,14 +57,21 @@ impl EarlyCertificate {
             let current = addresses();
             if current.iter().any(|address| !self.addresses.contains(address)) {
                 self.addresses = current;
-                break;
+                return true;
             }
             Timer::after(ADDRESS_POLL_INTERVAL).await;
         }
+    }
 
-        let (settings, addresses) = (self.settings.clone(), self.addresses.clone());
-        let generated = unblock(move || generate(&settings, &addresses)).await;
-        generated.inspect_err(|error| log::warn!("{error}")).is_ok()
+    /// Replaces the files with a certificate that names the new address.
+    pub(super) async fn replace(&self, member: &Member) -> Result<(), ServeError> {
+        let generated = self.generator.generate(&self.addresses)?;
+
+        // A token that is created during the slow write must already pin the new certificate.
+        member.auth().set_provided_pin(tls::sha256(&generated.certificate));
+
+        let files = self.generator.files.clone();
+        unblock(move || generated.save(&files)).await
     }
 }
 
@@ -71,42 +79,64 @@ impl EarlyCertificate {
 pub(super) fn ensure_certificate(
     settings: &ClientSettings,
 ) -> Result<Option<EarlyCertificate>, ServeError> {
-    let Some((files, _)) = self_signed_files(settings) else { return Ok(None) };
+    let Some(files) = &settings.client_tls else { return Ok(None) };
+    let CertificateSource::SelfSigned { validity_years } = files.source else { return Ok(None) };
     if stored_validity(files).is_some_and(|validity| now().as_secs() < validity.not_after_s) {
         return Ok(None);
     }
 
+    let generator = Generator {
+        files: files.clone(),
+        hosts: configured_hosts(settings),
+        expires_at: now() + YEAR * validity_years,
+    };
     let addresses = addresses();
-    generate(settings, &addresses)?;
+    generator.generate(&addresses)?.save(files)?;
     if has_ipv4(&addresses) {
         return Ok(None);
     }
 
     let deadline = Instant::now() + ADDRESS_TIMEOUT;
-    Ok(Some(EarlyCertificate { settings: settings.clone(), addresses, deadline }))
+    Ok(Some(EarlyCertificate { generator, addresses, deadline }))
 }
 
-fn generate(settings: &ClientSettings, addresses: &[IpAddr]) -> Result<(), ServeError> {
-    let Some((files, lifetime)) = self_signed_files(settings) else { return Ok(()) };
+/// Everything about a certificate except the board's addresses.
+struct Generator {
+    files: ClientTls,
+    hosts: Vec<String>,
+    expires_at: Duration,
+}
 
-    let (certificate, key) = tls::self_signed(hosts(settings, addresses), Some(now() + lifetime))?;
-    for (path, text) in [
-        (&files.key, tls::pem("PRIVATE KEY", key.secret_der())),
-        (&files.cert, tls::pem("CERTIFICATE", &certificate)),
-    ] {
-        save(path, &text)
-            .map_err(|source| ServeError::SaveCertificate { path: path.clone(), source })?;
+impl Generator {
+    fn generate(&self, addresses: &[IpAddr]) -> Result<GeneratedCert, ServeError> {
+        let mut hosts = self.hosts.clone();
+        hosts.extend(addresses.iter().map(ToString::to_string));
+        hosts.sort();
+        hosts.dedup();
+
+        let (certificate, key) = tls::self_signed(hosts, Some(self.expires_at))?;
+        Ok(GeneratedCert { certificate, key })
     }
-
-    log::info!("generated a self-signed certificate for clients: {}", files.cert.display());
-    Ok(())
 }
 
-/// The files of `--auto-tls`, and the lifetime of a new certificate.
-fn self_signed_files(settings: &ClientSettings) -> Option<(&ClientTls, Duration)> {
-    let files = settings.client_tls.as_ref()?;
-    let CertificateSource::SelfSigned { validity_years } = files.source else { return None };
-    Some((files, YEAR * validity_years))
+struct GeneratedCert {
+    certificate: CertificateDer<'static>,
+    key: PrivateKeyDer<'static>,
+}
+
+impl GeneratedCert {
+    fn save(&self, files: &ClientTls) -> Result<(), ServeError> {
+        for (path, text) in [
+            (&files.key, tls::pem("PRIVATE KEY", self.key.secret_der())),
+            (&files.cert, tls::pem("CERTIFICATE", &self.certificate)),
+        ] {
+            save_file(path, &text)
+                .map_err(|source| ServeError::SaveCertificate { path: path.clone(), source })?;
+        }
+
+        log::info!("generated a self-signed certificate for clients: {}", files.cert.display());
+        Ok(())
+    }
 }
 
 fn now() -> Duration {
@@ -125,10 +155,9 @@ fn stored_validity(files: &ClientTls) -> Option<Validity> {
     Validity::parse(pair.cert.first()?)
 }
 
-/// The names and addresses under which clients may know this board.
-fn hosts(settings: &ClientSettings, addresses: &[IpAddr]) -> Vec<String> {
+/// The names and addresses of this board that do not depend on the network.
+fn configured_hosts(settings: &ClientSettings) -> Vec<String> {
     let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), host_name()];
-    hosts.extend(addresses.iter().map(ToString::to_string));
     hosts.extend(settings.listen_client.iter().map(|address| address.ip().to_string()));
     for url in &settings.advertise_client_urls {
         if let Ok(url) = Url::parse(url) {
@@ -137,12 +166,10 @@ fn hosts(settings: &ClientSettings, addresses: &[IpAddr]) -> Vec<String> {
     }
 
     hosts.retain(|host| !host.is_empty() && host.is_ascii());
-    hosts.sort();
-    hosts.dedup();
     hosts
 }
 
-fn save(path: &Path, text: &str) -> io::Result<()> {
+fn save_file(path: &Path, text: &str) -> io::Result<()> {
     let dir = path.parent().unwrap_or(path);
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
 

@@ -103,7 +103,10 @@ impl ProvidedCert {
     /// Installs each new version of the files.
     async fn keep_installed(mut self, member: &Member, slot: &CertificateSlot) {
         if let Some(mut early) = self.early.take() {
-            while early.add_next_address(member).await {
+            while early.wait_for_address(member).await {
+                if let Err(error) = early.replace(member).await {
+                    log::warn!("{error}. The certificate lacks this board's new address");
+                }
                 self = self.reinstall(member, slot).await;
             }
         }

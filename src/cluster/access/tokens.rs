@@ -96,6 +96,9 @@ impl Access {
         log::info!("created the access token {name}");
 
         self.wait_for_https().await;
+
+        // The certificate of `--auto-tls` can be replaced until the first token is stored.
+        let pin = self.provided_pin.get().map_or(pin, hex);
         let hosts = self.client_hosts();
         Ok(NewAccessToken {
             url: format!("https://{}/access/{name}#{}.{pin}", hosts.join(","), secret.expose_hex()),
