@@ -21,6 +21,7 @@ use solder_base::blocking::unblock;
 use solder_base::input::Url;
 use solder_base::system::{host_name, sync_directory, write_atomic};
 use solder_base::tls::{self, Clock, Validity};
+use solder_base::types::pause_point;
 use solder_cluster::board::addresses;
 use solder_cluster::member::Member;
 use solder_config::{CertificateSource, ClientSettings, ClientTls};
@@ -71,7 +72,11 @@ impl EarlyCertificate {
         member.auth().set_provided_pin(tls::sha256(&generated.certificate));
 
         let files = self.generator.files.clone();
-        unblock(move || generated.save(&files)).await
+        let save = move || {
+            pause_point("certificate replacement");
+            generated.save(&files)
+        };
+        unblock(save).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! Blocks a server's thread at a named point in the code (`solder_base::types::hold`), so that a
+//! Blocks a server's thread at a named point in the code (`solder_base::types::pause_point`), so that a
 //! test can inspect or kill the server there.
 //!
 //! A test calls `new` before it starts the server, and `begin` to arm the hold. `wait` returns when

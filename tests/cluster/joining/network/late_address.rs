@@ -6,6 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
 use domain::base::Rtype;
+use test_support::fault::Hold;
 use test_support::{assert_contains, wait};
 
 use crate::cluster::joining::fixture::{
@@ -142,6 +143,26 @@ fn auto_tls_adds_the_first_address_unless_a_token_pins_the_certificate() {
 
     lan.cli(1).endpoint(early_url.trim()).ok("put lamp on");
     assert_eq!(std::fs::read(&certificates[1]).unwrap(), pinned);
+}
+
+#[test]
+#[ignore = "needs root and curl"]
+fn a_token_works_if_it_is_created_while_auto_tls_adds_the_address() {
+    let mut lan = LanFixture::with_boards(1);
+    disconnect(&lan, 0);
+    let slow_write = Hold::new(lan.server_mut(0), "certificate replacement");
+    slow_write.begin();
+    lan.start_with(0, &["--auto-tls", SERVE_CLIENTS_ON_LAN]);
+
+    connect(&mut lan, 0);
+    slow_write.wait();
+    let url = lan.cli(0).ok("access new laptop");
+    slow_write.release();
+
+    let certificate = lan.server(0).data_dir().join("fixtures/client/cert.pem");
+    let verify = format!("--no-insecure --cacert {certificate:?}");
+    lan.curl(0).retry(format!("{verify} https://10.77.0.1:2379/version"));
+    lan.cli(0).endpoint(url.trim()).ok("put lamp on");
 }
 
 #[test]
