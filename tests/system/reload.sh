@@ -155,6 +155,9 @@ test_new_unit() {
         soon '-10 °C' $shed solder gpio get shed/outside
     done
 
+    # Without a terminal, only a reload applies the edit.
+    expect 'would also apply that edit' $shed sh -c '! solder gpio add other --virtual'
+    soon '-10 °C' $shed solder gpio get shed/outside
     expect 'shed/fountain, limit' $shed solder reload
     soon '-10 °F' $shed solder gpio get shed/outside
     run "solder gpio limit shed/fountain --remove; solder gpio remove fountain; solder gpio remove outside"

@@ -76,6 +76,11 @@ pub(super) enum DefineError {
          Undo it, or change the rules and limits"
     )]
     PendingEditDeclined,
+    #[error(
+        "nothing was changed, because this command would also apply that edit of the config \
+         files. Undo the edit, or apply it with `sudo solder reload`"
+    )]
+    PendingEditUnconfirmed,
     #[error("give a setting to change, or --unset SETTING. {name} now has:\n  {flags}")]
     NothingToEdit { name: String, flags: String },
     #[error("--unset: there is no setting {key:?}. The device has:\n  {flags}")]
@@ -176,9 +181,10 @@ impl DefineError {
             | Self::UnknownSetting { .. }
             | Self::SetAndUnset { .. }
             | Self::BareLineNumber { .. } => ErrorCode::Usage,
-            Self::ReplacementDeclined | Self::EditDeclined | Self::PendingEditDeclined => {
-                ErrorCode::Interrupted
-            }
+            Self::ReplacementDeclined
+            | Self::EditDeclined
+            | Self::PendingEditDeclined
+            | Self::PendingEditUnconfirmed => ErrorCode::Interrupted,
             Self::SharedFile { .. }
             | Self::LinkedFile { .. }
             | Self::KeyTooLong { .. }

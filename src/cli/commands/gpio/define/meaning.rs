@@ -31,9 +31,49 @@ pub(super) async fn confirm(
     unit: &Unit,
     session: &Session,
 ) -> CliResult {
+    if warn(old, new, unit, session).await && prompt::confirm("Continue?") == Some(false) {
+        return Err(DefineError::EditDeclined.coded());
+    }
+    Ok(())
+}
+
+/// Like `confirm`, for the edits in the config files that the running service does not have yet.
+pub(crate) async fn confirm_reload(session: &Session) -> CliResult {
+    if warn_about_pending_edits(session).await && prompt::confirm("Continue?") == Some(false) {
+        return Err(DefineError::PendingEditDeclined.coded());
+    }
+    Ok(())
+}
+
+/// Like `confirm_reload`, for a command that would apply those edits as a side effect. It fails
+/// without a terminal, because its user has not asked for them.
+pub(crate) async fn confirm_pending_edits(session: &Session) -> CliResult {
+    if !warn_about_pending_edits(session).await {
+        return Ok(());
+    }
+
+    match prompt::confirm("Continue?") {
+        Some(true) => Ok(()),
+        Some(false) => Err(DefineError::PendingEditDeclined.coded()),
+        None => Err(DefineError::PendingEditUnconfirmed.coded()),
+    }
+}
+
+/// Ignores invalid files, which the reload itself reports.
+async fn warn_about_pending_edits(session: &Session) -> bool {
+    let Some(unit) = Unit::find().filter(|unit| unit.is_running) else { return false };
+    let Some(ConfigCopy { sources, .. }) = ConfigCopy::current() else { return false };
+    let edited = sources.with_current_files().and_then(|sources| sources.settings());
+    let (Ok(old), Ok(new)) = (sources.settings(), edited) else { return false };
+
+    warn(&old, &new, &unit, session).await
+}
+
+/// Prints the affected rules and limits. Returns whether there may be any.
+async fn warn(old: &Settings, new: &Settings, unit: &Unit, session: &Session) -> bool {
     let redefinitions = find_redefinitions(old, new);
     if redefinitions.is_empty() {
-        return Ok(());
+        return false;
     }
 
     let listing = async {
@@ -41,29 +81,12 @@ pub(super) async fn confirm(
         let stored = server.stored_keys_of(unit, new).await?;
         CliResult::Ok(print_readers(&redefinitions, &server.board, &stored))
     };
-    let is_affected = listing.await.unwrap_or_else(|error| {
+    listing.await.unwrap_or_else(|error| {
         errln!(
             "Warning: this changes the values that rules and limits read. Cannot list them: {error}"
         );
         true
-    });
-
-    if is_affected && prompt::confirm("Continue?") == Some(false) {
-        return Err(DefineError::EditDeclined.coded());
-    }
-    Ok(())
-}
-
-/// Like `confirm`, for the edits in the config files that the running service does not have yet.
-/// Any command that reloads the service applies them. The reload itself reports invalid files.
-pub(crate) async fn confirm_pending_edits(session: &Session) -> CliResult {
-    let Some(unit) = Unit::find().filter(|unit| unit.is_running) else { return Ok(()) };
-    let Some(ConfigCopy { sources, .. }) = ConfigCopy::current() else { return Ok(()) };
-    let edited = sources.with_current_files().and_then(|sources| sources.settings());
-    let (Ok(old), Ok(new)) = (sources.settings(), edited) else { return Ok(()) };
-
-    let confirmed = confirm(&old, &new, &unit, session).await;
-    confirmed.map_err(|_| DefineError::PendingEditDeclined.coded())
+    })
 }
 
 fn find_redefinitions<'a>(old: &'a Settings, new: &Settings) -> Vec<Redefinition<'a>> {

@@ -100,9 +100,7 @@ fn ask_systemd(globals: GlobalArgs, printer: Printer) -> CliResult {
     // A broken login or endpoint must not prevent a reload, which needs neither.
     #[cfg(feature = "gpio")]
     if let Ok(session) = crate::Session::new(globals, true, false) {
-        async_io::block_on(crate::commands::gpio::define::meaning::confirm_pending_edits(
-            &session,
-        ))?;
+        async_io::block_on(crate::commands::gpio::define::meaning::confirm_reload(&session))?;
     }
 
     let before = ConfigCopy::current();
