@@ -163,6 +163,7 @@ fn stored_validity(files: &ClientTls) -> Option<Validity> {
 /// The names and addresses of this board that do not depend on the network.
 fn configured_hosts(settings: &ClientSettings) -> Vec<String> {
     let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), host_name()];
+    hosts.push(format!("{}.local", host_name()));
     hosts.extend(settings.listen_client.iter().map(|address| address.ip().to_string()));
     for url in &settings.advertise_client_urls {
         if let Ok(url) = Url::parse(url) {

@@ -137,6 +137,7 @@ fn auto_tls_adds_the_first_address_unless_a_token_pins_the_certificate() {
 
     let verify = format!("--no-insecure --cacert {:?}", certificates[0]);
     lan.curl(0).retry(format!("{verify} https://10.77.0.1:4001/version"));
+    lan.curl(0).ok(format!("{verify} --connect-to ::10.77.0.1: https://n1.local:4001/version"));
     let url = lan.cli(0).ok("access new laptop");
     assert_contains(&url, "https://10.77.0.1:4001/");
     lan.cli(1).endpoint(url.trim()).ok("put lamp on");
