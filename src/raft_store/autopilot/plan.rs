@@ -21,6 +21,10 @@ use solder_base::types::{Bug, NodeId};
 
 use super::{AutopilotSettings, MemberState, MembershipStep, explain, round_down_to_odd};
 
+/// How long two voters remain if no learner could become the third. The loss of either stops the
+/// cluster, and no change is possible then. The wait lets a board that is about to join arrive.
+const TWO_VOTERS_WAIT: Duration = Duration::from_secs(20);
+
 /// The members as the leader sees them now.
 pub(super) struct Planner<'a> {
     pub(super) settings: &'a AutopilotSettings,
@@ -96,8 +100,10 @@ impl Planner<'_> {
             return promote_first(&self.next_voters());
         }
 
-        let is_due =
-            self.even_for >= self.settings.replace_after || self.dead_voters().next().is_some();
+        let is_pair = voters == 2 && self.learners().all(|learner| learner.is_replica);
+        let is_due = self.even_for >= self.settings.replace_after
+            || (is_pair && self.even_for >= TWO_VOTERS_WAIT)
+            || self.dead_voters().next().is_some();
         if !is_due {
             return None;
         }

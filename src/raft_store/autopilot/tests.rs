@@ -327,12 +327,30 @@ fn surplus_voters_are_demoted() {
 
 #[test]
 fn an_even_number_of_voters_is_made_odd() {
-    assert_changes(5, "1 2", "-2@600");
+    assert_changes(5, "1 2", "-2@20");
+    assert_changes(5, "1 2 | 3r", "-2@20");
+    assert_changes(5, "1 2 | 3~", "-2@600");
     assert_changes(5, "1 2 | 3", "+3@5");
     assert_changes(5, "1 2 3 4 | 5~", "-4@600");
     assert_changes(5, "1 2 3 -4", "-4@600");
     assert_changes(5, "1 2 3 -4 | 5", "+5@5");
     assert_changes(5, "1 -2", "");
+}
+
+/// The repair of the only voter promotes the learner. Each restart resets the leader's timers.
+#[test]
+fn two_boards_return_to_one_voter_despite_restarts_and_a_long_replace_after() {
+    let settings = AutopilotSettings { replace_after: 30 * 24 * 60 * MINUTE, ..settings(5) };
+    for text in ["1 2", "1 2~", "1 2k"] {
+        let mut cluster = TestCluster::new(settings, text);
+        for _ in 0..3 {
+            cluster.autopilot = Autopilot::default();
+            cluster.run_for(MINUTE);
+
+            let roles: Vec<bool> = cluster.members.iter().map(|member| member.is_voter).collect();
+            assert_eq!(roles, [true, false], "{text}");
+        }
+    }
 }
 
 #[test]

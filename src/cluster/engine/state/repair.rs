@@ -5,7 +5,7 @@
 //!
 //! The member still votes, because its promises are in the WAL. The damaged file is kept until the
 //! copy is verified, unless the disk cannot hold both. If the only voter is damaged, autopilot
-//! promotes a learner to copy from, and both vote until `--replace-after` has passed.
+//! promotes a learner to copy from, and demotes one of the two once the copy is complete.
 //!
 //! With `auto-repair = false`, a member that needs a copy, a salvage or a corrected bit only runs
 //! its devices.

@@ -97,6 +97,7 @@ fn the_only_voter_is_repaired_from_its_learner() {
 
     damage_and_check(&cluster, 0);
     wait_until_repaired(&cluster, 0);
+    // This only shortens the wait for the demotion.
     cluster.cli(0).retry("cluster set --replace-after 5s");
     wait_for_voters(&cluster, 1);
     cluster.cli(0).retry("cluster set --replace-after 10m");
