@@ -75,6 +75,19 @@ fn histories_never_merge_on_bad_cards() {
     }
 }
 
+/// Only a node whose storage was rolled back may report a rollback.
+#[test]
+fn a_start_on_a_full_disk_is_no_rollback() {
+    let seeds = random::seed_range(0..60);
+    let total = run_all(&seeds, Config::with_full_starts);
+
+    let seed_count = seeds.count() as u64;
+    if seed_count >= 20 {
+        assert!(total.unrecorded_starts >= seed_count / 2, "{total:?}");
+        assert!(total.rollbacks_detected > 0, "{total:?}");
+    }
+}
+
 /// In these seeds, a quorum loses a whole term while a member copies the store, and uses it again.
 #[test]
 fn resumed_copy_does_not_mix_two_histories() {

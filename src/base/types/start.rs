@@ -2,6 +2,9 @@
 //!
 //! Every start of a member gets a sequence number and a random mark. If other members remember a
 //! start that is missing from the member's own list, its storage was rolled back.
+//!
+//! A start that the disk could not store is *unrecorded*. Peers know it by the number 0, which is
+//! older than any list, so it never counts as missing. Its mark still tells it from other starts.
 
 use std::collections::VecDeque;
 
@@ -10,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// One start of a member's process. The default value means no start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessStart {
-    /// The first start has number 1.
+    /// The first start has number 1. An unrecorded start has number 0.
     pub number: u64,
     /// Random; never 0.
     pub mark: u64,
@@ -25,6 +28,8 @@ impl ProcessStart {
 pub struct StartHistory {
     /// Oldest first.
     starts: VecDeque<ProcessStart>,
+    /// The disk may lack the last of `starts`.
+    is_unrecorded: bool,
 }
 
 impl StartHistory {
@@ -49,15 +54,22 @@ impl StartHistory {
         self.starts.iter().copied()
     }
 
-    /// The current start.
+    /// The current start, as peers should know it.
     pub fn last(&self) -> ProcessStart {
-        self.starts.back().copied().unwrap_or_default()
+        let last = self.starts.back().copied().unwrap_or_default();
+        if self.is_unrecorded { ProcessStart { number: 0, ..last } } else { last }
     }
 
     /// Adds the next start, with this mark.
     pub fn record_start(&mut self, mark: u64) {
-        let number = self.last().number.saturating_add(1);
+        let number = self.starts.back().map_or(1, |last| last.number.saturating_add(1));
         self.push(ProcessStart { number, mark });
+        self.is_unrecorded = false;
+    }
+
+    /// Reports that the disk could not store the current start.
+    pub fn set_unrecorded(&mut self) {
+        self.is_unrecorded = true;
     }
 
     /// Resets the list once rolled-back storage has recovered all its data. The current start gets
@@ -118,6 +130,18 @@ mod tests {
         assert!(!history.is_missing(ProcessStart::default()));
         assert!(history.is_missing(start(4, 40)), "a later start");
         assert!(history.is_missing(start(3, 31)), "the same number with a different mark");
+    }
+
+    #[test]
+    fn an_unrecorded_start_is_never_missing_and_hides_no_rollback() {
+        let on_disk = history_after(3);
+        let mut running = on_disk.clone();
+        running.record_start(41);
+        running.set_unrecorded();
+
+        assert_ne!(running.last(), ProcessStart::NONE, "peers must remember it");
+        assert!(!on_disk.is_missing(running.last()));
+        assert!(running.is_missing(start(4, 40)));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!   data-dir/        0700
 //!     LOCK           held (flock) by the serving process; has its pid, for error messages
 //!     member.toml    format, ids, name, incarnation, recent starts; written before any data
-//!     wal/  db/      see `wal` and `store`
+//!     wal/  db/      see `wal`, `store` and `start_markers`
 //!     devices.toml   commands for local devices that the cluster does not have yet: see `devices`
 //!     devices.live   the outputs' state since this boot: see `devices`
 //!     services.toml  and past/: what the board keeps in any cluster: see `record`
@@ -39,7 +39,7 @@ use super::checksum_line::Integrity;
 use super::identity::{Identity, IdentityDamage, decode_format};
 use super::open_error::{OpenError, UnusableStore};
 use super::record::{self, CheckedFile, RememberedFile, Scope};
-use super::swap;
+use super::{start_markers, swap};
 
 pub(super) const LOCK: &str = "LOCK";
 pub(crate) const MEMBER: &str = "member.toml";
@@ -204,26 +204,42 @@ impl DataDir {
 
     /// Records another process start of this member. Peers remember the latest start, and so notice
     /// if this disk is later replaced by an older copy. The start must therefore be durable before
-    /// they learn of it. If the write fails, for example on a full disk, the member runs without a
-    /// start count.
+    /// they learn of it: in `member.toml`, or else as a marker (see `start_markers`).
     pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
+        match start_markers::complete(&self.db(), &identity.starts) {
+            Ok(starts) => identity.starts = starts,
+            Err(error) => log::warn!("cannot list {}: {error}", self.db().display()),
+        }
         identity.starts.record_start(random_id());
         identity.follows_older_version = false;
 
+        let mut needed_markers = Vec::new();
         if let Err(error) = self.write(&identity) {
-            log::warn!(
-                "cannot write {}: {error}. If this SD card is replaced by an older copy, the other \
-                 members may not detect the rollback",
-                self.path.join(MEMBER).display()
-            );
-            identity.starts = StartHistory::default();
+            log::warn!("cannot write {} yet: {error}", self.path.join(MEMBER).display());
+            needed_markers.extend(identity.starts.iter());
+            self.mark_start(&mut identity.starts);
+        }
+
+        if let Err(error) = start_markers::retain(&self.db(), &needed_markers) {
+            log::debug!("cannot remove the markers of earlier starts: {error}");
         }
         identity
     }
 
+    fn mark_start(&self, starts: &mut StartHistory) {
+        if let Err(error) = start_markers::create(&self.db(), starts.last()) {
+            log::warn!(
+                "cannot record this start in {}: {error}. If this SD card is replaced by an older \
+                 copy, the other members may not detect the rollback",
+                self.db().display()
+            );
+            starts.set_unrecorded();
+        }
+    }
+
     /// Resets the list of starts after the leader has repaired a disk that was replaced by an older
-    /// copy (see `record_start`). If the write fails, peers that were offline for a long time may
-    /// detect the same rollback again, and the leader repeats the repair.
+    /// copy (see `record_start`). If the member restarts before the write has succeeded, peers that
+    /// were offline may detect the same rollback again, and the leader repeats the repair.
     pub(crate) fn reset_starts(&self, identity: &mut Identity) {
         identity.starts.reset();
         if let Err(error) = self.write(identity) {
@@ -487,6 +503,55 @@ mod tests {
 
         assert_eq!(names(&path), [LOCK, BOARD_FILES[0]]);
         lock_data_dir(&path).expect("a board that only has services can become a member");
+    }
+
+    /// A member that has started once, and whose `member.toml` can no longer be replaced.
+    fn member_on_full_disk(path: &Path) -> DataDir {
+        let dir = lock_data_dir(path).expect("an empty directory");
+        fs::create_dir(dir.db()).expect("free space");
+        dir.record_start(Identity {
+            cluster: ClusterId(1),
+            member: NodeId(2),
+            ..Identity::default()
+        });
+        fs::create_dir(path.join(MEMBER_NEW)).expect("free space");
+        dir
+    }
+
+    fn restart(dir: &DataDir) -> StartHistory {
+        dir.record_start(read_identity(dir.path()).expect("an intact file")).starts
+    }
+
+    #[test]
+    fn remembers_starts_on_a_full_disk() {
+        let scratch = tempfile::TempDir::new().expect("a temporary directory");
+        let dir = member_on_full_disk(scratch.path());
+
+        let mut starts: Vec<_> = (0..70).map(|_| restart(&dir).last()).collect();
+        assert_eq!(names(&dir.db()).len(), StartHistory::CAPACITY);
+
+        fs::remove_dir(dir.path().join(MEMBER_NEW)).expect("an empty directory");
+        starts.push(restart(&dir).last());
+
+        let saved = read_identity(dir.path()).expect("an intact file").starts;
+        assert_eq!(saved.last().number, 72);
+        assert_eq!(saved, StartHistory::new(starts));
+        assert!(names(&dir.db()).is_empty());
+    }
+
+    #[test]
+    fn keeps_the_earlier_starts_if_a_start_cannot_be_recorded_at_all() {
+        let scratch = tempfile::TempDir::new().expect("a temporary directory");
+        let dir = member_on_full_disk(scratch.path());
+        let first = read_identity(dir.path()).expect("an intact file").starts.last();
+        fs::remove_dir(dir.db()).expect("an empty directory");
+
+        let unrecorded = restart(&dir);
+        let next = restart(&dir);
+
+        assert_eq!(unrecorded.iter().next(), Some(first));
+        assert_ne!(next.last(), unrecorded.last());
+        assert!(!next.is_missing(unrecorded.last()));
     }
 
     #[test]

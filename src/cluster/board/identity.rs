@@ -53,7 +53,7 @@ pub(crate) struct Identity {
     /// clock. 0: it did not, or the time is unknown.
     pub(crate) founded_s: u64,
     /// This member's recent process starts. The last one is the running process. Empty if no start
-    /// has been recorded yet, or if the last one could not be written.
+    /// has been recorded yet.
     pub(crate) starts: StartHistory,
 }
 
@@ -111,7 +111,6 @@ pub enum IdentityDamage {
 impl Identity {
     /// Returns the file without its checksum.
     pub(super) fn encode(&self) -> Result<String, toml::ser::Error> {
-        let starts = self.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
         // 0 means unknown, and TOML cannot store a number above `i64::MAX`.
         let has_founding_time = (1..=i64::MAX as u64).contains(&self.founded_s);
 
@@ -129,7 +128,7 @@ impl Identity {
             follows_older_version: self.follows_older_version.then_some(true),
             is_forced: self.is_forced.then_some(true),
             founded_s: has_founding_time.then_some(self.founded_s),
-            starts: starts.collect(),
+            starts: self.starts.iter().map(format_start).collect(),
             unknown_fields: BTreeMap::new(),
         };
 
@@ -212,15 +211,20 @@ fn parse_id(field: &'static str, text: &str) -> Result<u64, IdentityDamage> {
 }
 
 fn parse_starts(entries: &[String]) -> Option<StartHistory> {
-    let mut starts = Vec::new();
-    for entry in entries {
-        let (number, mark) = entry.split_once('-')?;
-        starts.push(ProcessStart {
-            number: u64::from_str_radix(number, 16).ok()?,
-            mark: u64::from_str_radix(mark, 16).ok()?,
-        });
-    }
-    Some(StartHistory::new(starts))
+    let starts: Option<Vec<_>> = entries.iter().map(|entry| parse_start(entry)).collect();
+    starts.map(StartHistory::new)
+}
+
+pub(super) fn format_start(start: ProcessStart) -> String {
+    format!("{:x}-{:x}", start.number, start.mark)
+}
+
+pub(super) fn parse_start(text: &str) -> Option<ProcessStart> {
+    let (number, mark) = text.split_once('-')?;
+    Some(ProcessStart {
+        number: u64::from_str_radix(number, 16).ok()?,
+        mark: u64::from_str_radix(mark, 16).ok()?,
+    })
 }
 
 #[cfg(test)]

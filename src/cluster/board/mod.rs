@@ -15,6 +15,7 @@ pub(crate) mod options;
 pub mod record;
 pub(crate) mod repair_log;
 pub(crate) mod secret;
+mod start_markers;
 pub(crate) mod storage_failure;
 pub mod store_crashes;
 pub mod swap;

@@ -54,6 +54,10 @@ impl Database {
         backend
     }
 
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
     /// While the database is full, every write fails with [`StoreError::Full`].
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);

@@ -84,6 +84,8 @@ define_stats! {
     /// Times that a node's storage was replaced with an older backup.
     rollbacks,
     rollbacks_detected,
+    /// Starts that a full disk could not record.
+    unrecorded_starts,
 
     // Damaged stores and WALs.
     damage_injected,

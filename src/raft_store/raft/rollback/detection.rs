@@ -16,6 +16,9 @@
 //! | an acknowledgement of entry 80 in term 5 | yes |
 //! | an acknowledgement of entry 80 in term 4 | no: the leader of term 5 may have removed it |
 //!
+//! A start that the disk could not record is never missing (see `StartHistory`). Only promises
+//! reveal a rollback that follows it.
+//!
 //! Peers forget all this when they restart, so nothing is detected if all members restart together.
 //! Recording each start in the replicated member table would close that gap, but every start would
 //! cost a write on every SD card. Also, if two of three boards had a RAM overlay, each power cut

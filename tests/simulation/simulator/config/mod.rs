@@ -40,6 +40,9 @@ pub struct Config {
     pub fault_intervals: FaultIntervals,
     /// Whether damage may strike more than a minority of the voters at a time.
     pub damages_majority: bool,
+    /// Whether a node with a full database fails to record its start, and a connection reset
+    /// repeats the handshakes, by which the node judges its storage again.
+    pub has_unrecorded_starts: bool,
     /// How often a fault is aimed at a new leader, or at a node whose log conflicts with it.
     pub targeted_fault_per_mille: u32,
     /// A scripted sequence of faults, for a situation that is too rare to occur at random.

@@ -51,6 +51,7 @@ impl Config {
             targeted_fault_per_mille: 0,
             scenario: None,
             damages_majority: false,
+            has_unrecorded_starts: false,
         }
     }
 
@@ -172,6 +173,22 @@ impl Config {
         config.fault_intervals.partition = rng.bool().then_some(12 * SECOND);
         config.fault_intervals.crash = rng.bool().then_some(12 * SECOND);
         config.fault_intervals.leader_transfer = rng.bool().then_some(12 * SECOND);
+        config
+    }
+
+    /// A short run in which nodes often start on a full disk, and later lose their connections.
+    pub fn with_full_starts(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let (voters, learners) = rng.pick(&[(1, 1), (2, 0), (3, 0), (3, 0)]);
+        let mut config = Config::fault_free(voters, 10, 10 * SECOND);
+        config.relay_learners = learners;
+        config.has_unrecorded_starts = true;
+
+        let faults = &mut config.fault_intervals;
+        faults.full_database = Some(2 * SECOND);
+        faults.crash = Some(2 * SECOND);
+        faults.connection_reset = Some(SECOND);
+        faults.rollback = (voters > 2 && rng.bool()).then_some(SECOND);
         config
     }
 

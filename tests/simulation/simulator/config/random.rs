@@ -47,6 +47,7 @@ impl Config {
             targeted_fault_per_mille: 0,
             scenario: None,
             damages_majority: false,
+            has_unrecorded_starts: false,
         };
         if rng.one_in(4) {
             config.enable_autopilot(AutopilotConfig::random(rng));

@@ -66,6 +66,9 @@ impl Simulation {
         self.stats.connection_resets += 1;
         let victim = self.choose_victim(target);
         self.notify_peers_of_disconnect(victim);
+        if self.config.has_unrecorded_starts {
+            self.repeat_handshakes(victim);
+        }
     }
 
     /// Each node applies the change at a different time, so their timeouts differ for a while.

@@ -3,7 +3,7 @@
 //! Solder's real recovery code opens the store and the write-ahead log (WAL), as the last crash
 //! left them. The replica, Solder's Raft core, then continues from their combined state.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use solder_base::types::{ClusterId, NodeId, StartHistory};
@@ -66,6 +66,7 @@ impl Simulation {
             last_completion_at: 0,
             start,
             peer_memories: BTreeMap::new(),
+            owed_handshakes: BTreeSet::new(),
             sent_histories: BTreeMap::new(),
             has_met_fork: false,
         })
@@ -74,13 +75,23 @@ impl Simulation {
     /// Adds this start to the list on the node's disk, and returns the list. If a peer remembers a
     /// start that the list lacks, Solder concludes that the disk was restored from a backup.
     fn record_start(&mut self, id: NodeId) -> StartHistory {
+        let may_fail = self.config.has_unrecorded_starts;
         let node = self.node_mut(id);
         node.incarnation += 1;
 
         // A real server uses a random number. The incarnation is not on disk, so it never repeats.
         let unique_mark = node.incarnation;
-        node.storage.starts.record_start(unique_mark);
-        node.storage.starts.clone()
+        let mut starts = node.storage.starts.clone();
+        starts.record_start(unique_mark);
+
+        // This is the worst case. A real disk that is full usually accepts an empty marker file.
+        if may_fail && node.storage.database.is_full() {
+            starts.set_unrecorded();
+            self.stats.unrecorded_starts += 1;
+        } else {
+            node.storage.starts.clone_from(&starts);
+        }
+        starts
     }
 
     fn open_store(

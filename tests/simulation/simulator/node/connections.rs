@@ -34,7 +34,7 @@ impl Simulation {
         }
     }
 
-    fn peers_of(&self, id: NodeId) -> Vec<NodeId> {
+    pub(super) fn peers_of(&self, id: NodeId) -> Vec<NodeId> {
         self.nodes.keys().copied().filter(|&peer| peer != id).collect()
     }
 

@@ -114,6 +114,28 @@ impl Simulation {
         self.step_replica(to, Event::Handshake { by: from, memory })
     }
 
+    /// Makes a node and its peers send their handshakes again, as on new connections.
+    pub fn repeat_handshakes(&mut self, id: NodeId) {
+        for peer in self.peers_of(id) {
+            for (from, to) in [(id, peer), (peer, id)] {
+                if let Some(sender) = &mut self.node_mut(from).process {
+                    sender.owed_handshakes.insert(to);
+                    self.schedule_handshake(from, to);
+                }
+            }
+        }
+    }
+
+    /// The alarm is false unless some disk has lost data.
+    pub(super) fn on_rollback_detected(&mut self, id: NodeId) -> SimResult {
+        let may_lose_data = self.config.injects_damage() || self.config.may_fork();
+        if !may_lose_data && !self.nodes[&id].was_rolled_back {
+            return Err(format!("{id} reports a false rollback"));
+        }
+        self.stats.rollbacks_detected += 1;
+        Ok(())
+    }
+
     /// The peers still remember the starts that the rollback erased. They must not cause a second
     /// alarm, so the node begins a new list of starts. It ignores any start older than that list.
     pub(super) fn on_recovered_from_rollback(&mut self, id: NodeId) {
@@ -132,18 +154,22 @@ impl NodeProcess {
     }
 
     /// Returns what this process must tell a peer, or `None` if it has already done so. A handshake
-    /// is due when either node has restarted, and when one of the two flags below has changed.
+    /// is due when either node has restarted, after `repeat_handshakes`, and when one of the two
+    /// flags below has changed.
     fn next_handshake(&mut self, peer: NodeId, peer_start: ProcessStart) -> Option<PeerMemory> {
         let raft = self.replica.node();
         let memory = self.peer_memories.entry(peer).or_default();
         let previous = *memory;
 
-        memory.start = peer_start;
+        if peer_start != ProcessStart::NONE {
+            memory.start = peer_start;
+        }
         // With only two voters, a rolled-back peer is needed for a quorum, so it may keep voting.
         memory.is_one_of_two = raft.two_voters().is_some_and(|voters| voters.contains(&peer));
         // This flag is about the sender's own storage.
         memory.is_rolled_back = raft.is_rolled_back();
-        if *memory == previous {
+        let is_owed = self.owed_handshakes.remove(&peer);
+        if *memory == previous && !is_owed {
             return None;
         }
 

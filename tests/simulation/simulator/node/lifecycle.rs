@@ -43,6 +43,7 @@ impl Simulation {
             slow_disk_until: 0,
             disk_full_since: None,
             is_disk_lost: false,
+            was_rolled_back: false,
             probe: Probe::default(),
         };
         self.nodes.insert(id, node);
@@ -160,7 +161,9 @@ impl Simulation {
 
         let start = backup.starts.last().number;
         trace::log(self.now, || format!("{id} is rolled back to a backup from start {start}"));
-        self.node_mut(id).storage = backup;
+        let node = self.node_mut(id);
+        node.storage = backup;
+        node.was_rolled_back = true;
     }
 
     /// Makes a node use the cluster's newest timeouts.

@@ -33,7 +33,7 @@ mod snapshots;
 mod store;
 mod wal;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use solder_base::types::{Membership, NodeId, ProcessStart, StartHistory};
 use solder_raft_store::raft::{self, HistoryReport, PeerMemory, Role};
@@ -84,6 +84,8 @@ pub struct SimNode {
     pub disk_full_since: Option<Micros>,
     /// If set, the node never starts again.
     pub is_disk_lost: bool,
+    /// The node's storage has been replaced with a backup at least once.
+    was_rolled_back: bool,
 
     /// The write that this node must acknowledge after the faults have ended.
     pub probe: Probe,
@@ -119,6 +121,8 @@ pub struct NodeProcess {
     start: ProcessStart,
     /// What this process has seen of each peer. It sends that to the peer in a handshake.
     peer_memories: BTreeMap<NodeId, PeerMemory>,
+    /// The peers whose connection was reset since this process last sent them a handshake.
+    owed_handshakes: BTreeSet<NodeId>,
     /// What this process last sent to each incarnation of a peer.
     sent_histories: BTreeMap<(NodeId, u64), HistoryReport>,
     /// It has had a message from a node that has committed other entries.

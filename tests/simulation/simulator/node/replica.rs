@@ -133,7 +133,7 @@ impl Simulation {
     fn handle_notice(&mut self, id: NodeId, notice: Notice) -> SimResult {
         match notice {
             // The node has noticed that a fault replaced its storage with an older backup.
-            Notice::StorageIsOld { .. } => self.stats.rollbacks_detected += 1,
+            Notice::StorageIsOld { .. } => self.on_rollback_detected(id)?,
             Notice::StorageIsWhole { .. } => self.on_recovered_from_rollback(id),
             _ => {}
         }
