@@ -10,14 +10,20 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
+use async_io::Timer;
+use log::Level;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
-use solder_base::types::{Bytes, KeyRev, LeaseId};
+use solder_base::types::{Bytes, KeyRev, LeaseId, scaled_timeout};
 use solder_cluster::board::record::{FileError, RULES};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use super::agent::DeviceAgent;
+
+/// Each attempt to write the file can wear a failing disk.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The line of each configured device, by name.
 type Lines = BTreeMap<String, String>;
@@ -107,29 +113,38 @@ pub(super) fn edits_rules(rows: &[KeyRow], board: &str) -> bool {
 }
 
 impl DeviceAgent {
-    /// Starts to write the file if the rules have changed. A failed write is not repeated.
+    /// Starts to write the file if the rules have changed.
     pub(super) fn copy_rules(&mut self) {
-        if self.keys.is_copying {
-            return;
+        if !self.keys.is_copying && self.update_copy() {
+            self.write_copy(Level::Warn);
         }
+    }
 
+    /// Updates the copy in memory, and returns whether it has changed.
+    fn update_copy(&mut self) -> bool {
         let rows = self.controller.rule_rows();
         let copy = RuleCopy::new(self.cluster.incarnation(), self.guard_file.lines(), rows);
         // An equal copy is replaced too, because only the new one shares the rows' memory.
-        let previous = std::mem::replace(&mut self.keys.copy, copy);
-        if previous == self.keys.copy {
-            return;
-        }
+        std::mem::replace(&mut self.keys.copy, copy) != self.keys.copy
+    }
+
+    /// Retries until the file is written. Logs the first failure at `level`.
+    fn write_copy(&mut self, level: Level) {
         self.keys.is_copying = true;
 
         let copy = self.keys.copy.clone();
         let data_dir = self.files.data_dir().to_owned();
-        self.spawn(unblock(move || copy.write(&data_dir)), |agent, _, result| {
-            if let Err(error) = result {
-                log::warn!("cannot save a spare copy of the rules: {error}. Check the disk");
-            }
-            agent.keys.is_copying = false;
-            agent.copy_rules();
+        self.spawn(unblock(move || copy.write(&data_dir)), move |agent, _, result| {
+            let Err(error) = result else {
+                agent.keys.is_copying = false;
+                return agent.copy_rules();
+            };
+
+            log::log!(level, "cannot save a spare copy of the rules: {error}. Check the disk");
+            agent.spawn(Timer::after(scaled_timeout(RETRY_DELAY)), |agent, _, _| {
+                agent.update_copy();
+                agent.write_copy(Level::Debug);
+            });
         });
     }
 }

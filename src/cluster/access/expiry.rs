@@ -26,6 +26,7 @@
 //!   data-dir/past/expired-tokens     a list with the SHA-256 of each secret, in hexadecimal
 //! ```
 
+use std::mem;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -132,7 +133,7 @@ impl Access {
             .filter(|(_, token)| token.is_expired())
             .map(|(_, token)| token.access.hash)
             .collect();
-        if self.mark_expired(hashes) {
+        if self.mark_expired(hashes) || self.cache.borrow().has_unsaved_expiries {
             self.save_expired().await;
         }
     }
@@ -140,7 +141,11 @@ impl Access {
     async fn save_expired(&self) {
         let hashes: Vec<String> = self.cache.borrow().expired().map(hex).collect();
         let file = EXPIRED.file(&self.engine.options().data_dir);
-        if let Err(error) = unblock(move || file.store(&hashes)).await {
+        let result = unblock(move || file.store(&hashes)).await;
+
+        let is_retry =
+            mem::replace(&mut self.cache.borrow_mut().has_unsaved_expiries, result.is_err());
+        if !is_retry && let Err(error) = result {
             log::warn!("cannot save the list of expired access tokens: {error}");
         }
     }

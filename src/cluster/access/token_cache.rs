@@ -49,6 +49,8 @@ pub(super) struct TokenCache {
     expired: VecDeque<[u8; 32]>,
     /// `expired` is incomplete, so every token with a lifetime is rejected.
     pub(super) has_lost_expiries: bool,
+    /// The last attempt to save `expired` has failed.
+    pub(super) has_unsaved_expiries: bool,
     /// The value of `REVOKED_ROW`.
     pub(super) revoked: Option<Bytes>,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,7 @@ pub(crate) enum Evidence {
 }
 
 pub(crate) struct RepairLog {
-    file: RememberedFile,
+    pub(crate) file: Arc<RememberedFile>,
     /// The problem with a small file that this start could not read or repair.
     pub(crate) unrepaired_file: OnceLock<String>,
     database: PathBuf,
@@ -79,7 +79,7 @@ impl RepairLog {
 
         let database = data_dir.join("db/data.mdb");
         RepairLog {
-            file: RememberedFile::new(file),
+            file: Arc::new(RememberedFile::new(file)),
             unrepaired_file: OnceLock::new(),
             database,
             record: Mutex::new(record),

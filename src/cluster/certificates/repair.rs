@@ -67,8 +67,9 @@ impl Certificates {
 
     async fn check_identity_file(&self) -> Result<(), CertificateError> {
         let file = self.engine.identity_file();
-        let is_damaged = unblock(move || file.is_damaged()).await?;
-        self.record_damage(SmallFile::Identity, is_damaged);
+        if let Some(is_damaged) = unblock(move || file.is_damaged()).await? {
+            self.record_damage(SmallFile::Identity, is_damaged);
+        }
         Ok(())
     }
 

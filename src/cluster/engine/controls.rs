@@ -9,9 +9,9 @@ use crate::board::identity::Identity;
 use crate::board::open_error::OpenError;
 
 impl Engine {
-    /// Changes `member.toml`. If the write fails, the change lasts only until the next start. This
-    /// blocks the main thread on the disk, but the file is small and is rewritten only a few times
-    /// in a member's life.
+    /// Changes `member.toml`. If the write fails, it is retried in the background. This blocks the
+    /// main thread on the disk, but the file is small and is rewritten only a few times in a
+    /// member's life.
     pub(crate) fn update_identity(
         &self,
         change: impl FnOnce(&mut Identity),

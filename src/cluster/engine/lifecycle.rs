@@ -69,6 +69,7 @@ impl Engine {
         let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
         let hot_keys = store.hot_keys().clone();
+        let access_file = access.file.clone();
         let threads = Threads::start(store_options, store, access, backend, wal, &inbox, &liveness);
 
         for effect in effects {
@@ -85,7 +86,7 @@ impl Engine {
             polled_trace: RefCell::default(),
             wakeups: Wakeups::new(),
             stage: Cell::new(Lifecycle::Running),
-            workers: Workers { threads, inbox, hot_keys, repairs, liveness },
+            workers: Workers { threads, inbox, hot_keys, repairs, access_file, liveness },
             peers: RefCell::new(peers),
             rpcs: RefCell::default(),
             next_comparison: Slot::new(),

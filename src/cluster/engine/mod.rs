@@ -81,6 +81,7 @@ pub use self::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
 use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
+use crate::board::record::RememberedFile;
 use crate::board::repair_log::RepairLog;
 use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
@@ -134,6 +135,7 @@ struct Workers {
     /// The keys that the store thread keeps in memory for this thread to read.
     hot_keys: HotKeys,
     repairs: Arc<RepairLog>,
+    access_file: Arc<RememberedFile>,
     liveness: ProgressClocks,
 }
 

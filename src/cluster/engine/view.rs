@@ -83,6 +83,13 @@ impl Engine {
         self.dir.identity_file()
     }
 
+    /// The small files whose last write has failed. None once the storage has failed as a whole.
+    pub(crate) fn unsaved_files(&self) -> Vec<Arc<RememberedFile>> {
+        let repairs = self.workers.repairs.file.clone();
+        let files = [self.identity_file(), repairs, self.workers.access_file.clone()];
+        files.into_iter().filter(|file| file.has_failed() && !self.has_storage_failed()).collect()
+    }
+
     pub(crate) fn db_dir(&self) -> PathBuf {
         self.dir.db()
     }

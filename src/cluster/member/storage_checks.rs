@@ -20,11 +20,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 const HOUR: Duration = Duration::from_secs(3600);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Each attempt to save a file can wear a failing disk.
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
+
 impl Member {
     pub(super) async fn maintain_storage(&self) {
         self.check_storage()
             .or(self.make_space_for_repair())
             .or(self.follow_repairs())
+            .or(self.retry_failed_saves())
             .or(self.count_down_repair_warning())
             .await;
     }
@@ -98,7 +102,21 @@ impl Member {
         }
     }
 
-    /// Counts the hours of uptime since a repair. This also retries a save that has failed.
+    /// Saves the small files that a full or failing disk has rejected, once it accepts them.
+    async fn retry_failed_saves(&self) {
+        loop {
+            self.engine.wait_on_ticks(|| !self.engine.unsaved_files().is_empty()).await;
+            Timer::after(scaled_timeout(SAVE_RETRY_DELAY)).await;
+
+            for file in self.engine.unsaved_files() {
+                if let Err(error) = unblock(move || file.save()).await {
+                    log::debug!("{error}");
+                }
+            }
+        }
+    }
+
+    /// Counts the hours of uptime since a repair.
     async fn count_down_repair_warning(&self) {
         loop {
             let repairs = self.engine.repairs().clone();

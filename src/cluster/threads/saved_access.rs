@@ -8,7 +8,8 @@
 //!
 //! The file never allows more than this board has last allowed. A change that can withdraw a
 //! permission is saved before it is reported, and if that fails, the file is deleted. The flush
-//! thread saves all other changes.
+//! thread saves all other changes. If that fails, the old file stays, unless it lists other members
+//! or roles. Each failed save is retried (see `storage_checks`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -43,7 +44,10 @@ pub(crate) struct AccessRules {
 impl AccessRules {
     /// Reads the file of a server that may be running.
     pub(crate) fn read(data_dir: &Path) -> Option<AccessRules> {
-        let body = ACCESS.file(data_dir).read().ok()??;
+        AccessRules::decode(&ACCESS.file(data_dir).read().ok()??)
+    }
+
+    fn decode(body: &str) -> Option<AccessRules> {
         postcard::from_bytes(&BASE64_STANDARD.decode(body).ok()?).ok()
     }
 
@@ -84,7 +88,7 @@ impl AccessRules {
 }
 
 pub(crate) struct SavedAccess {
-    file: Arc<RememberedFile>,
+    pub(crate) file: Arc<RememberedFile>,
     incarnation: u64,
     rules: Option<AccessRules>,
     /// When the flush thread should save the file.
@@ -161,8 +165,17 @@ pub(super) fn save(copy: &RememberedFile) {
             "{error}. If this board restarts with a damaged or incomplete store, it may reject all \
              clients until it has copied the store"
         );
-        remove(copy);
+        if !may_keep_old_file(copy) {
+            remove(copy);
+        }
     }
+}
+
+fn may_keep_old_file(copy: &RememberedFile) -> bool {
+    let decode = |body: Option<String>| AccessRules::decode(&body?);
+    let Some(old) = decode(copy.file.read().unwrap_or_default()) else { return false };
+    let Some(new) = decode(copy.wanted()) else { return false };
+    new.membership == old.membership && !new.may_allow_less_than(&old)
 }
 
 fn remove(copy: &RememberedFile) {

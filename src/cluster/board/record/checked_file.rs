@@ -8,6 +8,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Advice, Mode, OFlags, fadvise};
@@ -152,45 +153,63 @@ pub(crate) struct RememberedFile {
     wanted: Mutex<Option<String>>,
     /// Held during all I/O, so that older content never replaces newer content.
     busy: Mutex<()>,
+    has_failed: AtomicBool,
 }
 
 impl RememberedFile {
     pub(crate) fn new(file: CheckedFile) -> RememberedFile {
-        RememberedFile { file, wanted: Mutex::default(), busy: Mutex::default() }
+        let has_failed = AtomicBool::new(false);
+        RememberedFile { file, wanted: Mutex::default(), busy: Mutex::default(), has_failed }
     }
 
     pub(crate) fn set(&self, body: &str) {
         *lock(&self.wanted) = Some(body.to_owned());
     }
 
-    /// Writes the body from `set`, unless the disk has it already. This also repairs the file.
+    /// Returns the body from `set` or `write`.
+    pub(crate) fn wanted(&self) -> Option<String> {
+        lock(&self.wanted).clone()
+    }
+
+    /// Returns whether the last write has failed, so that `save` should be called again.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Writes the wanted body, unless the disk has it already. This also repairs the file.
     pub(crate) fn save(&self) -> Result<(), FileError> {
         let _busy = lock(&self.busy);
-        let Some(body) = lock(&self.wanted).clone() else { return Ok(()) };
+        let Some(body) = self.wanted() else { return Ok(()) };
 
+        // After a failed sync, the file may look right without being durable.
         let stored = read_from_disk(&self.file.path).unwrap_or_default();
-        if stored == checksum_line::prepend(&body).as_bytes() {
+        if stored == checksum_line::prepend(&body).as_bytes() && !self.has_failed() {
             return Ok(());
         }
-        self.file.write(&body)
+
+        let result = self.file.write(&body);
+        self.has_failed.store(result.is_err(), Ordering::Relaxed);
+        result
     }
 
-    /// Writes `body` immediately, and remembers it only if that succeeds.
+    /// Sets the body, and writes it immediately.
     pub(crate) fn write(&self, body: &str) -> io::Result<()> {
         let _busy = lock(&self.busy);
-        *lock(&self.wanted) = None;
-        write_atomic(&self.file.path, &checksum_line::prepend(body))?;
         self.set(body);
-        Ok(())
+
+        let result = write_atomic(&self.file.path, &checksum_line::prepend(body));
+        self.has_failed.store(result.is_err(), Ordering::Relaxed);
+        result
     }
 
-    /// Compares the disk with the body from `write`.
-    pub(crate) fn is_damaged(&self) -> Result<bool, FileError> {
+    /// Compares the disk with the body from `write`. Returns `None` if the disk need not have that
+    /// body, because the write has failed.
+    pub(crate) fn is_damaged(&self) -> Result<Option<bool>, FileError> {
         let _busy = lock(&self.busy);
-        let Some(body) = lock(&self.wanted).clone() else { return Ok(false) };
+        let Some(body) = self.wanted().filter(|_| !self.has_failed()) else { return Ok(None) };
 
         let stored = read_uncached(&self.file.path).map_err(|error| self.file.unreadable(error))?;
-        Ok(stored != Some(checksum_line::prepend(&body).into_bytes()))
+        Ok(Some(stored != Some(checksum_line::prepend(&body).into_bytes())))
     }
 }
 

@@ -139,11 +139,15 @@ fn a_token_expires_permanently_without_ntp_or_a_quorum() {
     // The only voter goes offline, and the learner's clock jumps back. Without a leader the lease
     // cannot expire, and without NTP there is no date. So only the 20 s since the learner loaded
     // the token can end it.
+    let obstacle = lan.data_dir(1).join("past/expired-tokens.new");
+    std::fs::create_dir(&obstacle).unwrap();
     lan.kill(0);
     clocks[1].jump_to("-3d");
     wait::until("the token expires", || !accepts_token(&lan, 1, &short_lived));
     // Deleting the token needs a quorum, and a restart would grant it another 20 s. So the learner
-    // records the expiry in a local file.
+    // records the expiry in a local file, and retries if that fails.
+    wait::until("the save fails", || lan.log(1).contains("cannot save the list of expired"));
+    std::fs::remove_dir(&obstacle).unwrap();
     wait::until("the expiry is saved", || lan.data_dir(1).join("past/expired-tokens").exists());
 
     lan.stop(1);

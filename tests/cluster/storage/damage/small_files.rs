@@ -24,6 +24,15 @@ const CONFIG: &str = "
     devices.target = { virtual = true, min = 0, max = 30 }
 ";
 
+fn new_server() -> Server {
+    require::solder();
+    let peer = free_address();
+    Server::new().args(format!(
+        "--name=m0 --dns=off --no-mdns --listen-peer-urls=http://{peer} \
+         --initial-advertise-peer-urls=http://{peer}"
+    ))
+}
+
 /// A rule wants the heater and the pump on, but a limit and an override keep them off.
 struct House {
     server: Server,
@@ -34,12 +43,7 @@ struct House {
 impl House {
     /// Leaves the server stopped, and a copy of its data in `intact`.
     fn new() -> House {
-        require::solder();
-        let peer = free_address();
-        let mut server = Server::new().args(format!(
-            "--name=m0 --dns=off --no-mdns --listen-peer-urls=http://{peer} \
-             --initial-advertise-peer-urls=http://{peer}"
-        ));
+        let mut server = new_server();
         install_recording_relay(&server);
         set_temperature(&server, COLD);
         set_config(&mut server, CONFIG);
@@ -204,4 +208,56 @@ fn a_lost_off_command_does_not_bring_back_an_older_on() {
     cluster.spawn(0);
     wait::until("the relay runs", || recorded_levels(cluster.server(0), "heater").len() > runs);
     wait_for_heater(cluster.server(0), "on");
+}
+
+/// Makes each write of `file` fail, until the returned directory is removed.
+fn block_writes(server: &Server, file: &str) -> PathBuf {
+    let temporary = server.data_dir().join(format!("{file}.new"));
+    wait::until_ok(wait::TIMEOUT, || fs::create_dir(&temporary));
+    temporary
+}
+
+#[test]
+#[ignore = "slow"]
+fn retries_failed_writes_of_the_identity_and_the_rules() {
+    let mut house = House::new();
+    let data_dir = house.server.data_dir();
+    let read = |file: &str| fs::read(data_dir.join(file)).ok();
+    let files = ["member.toml", "past/rules.json"];
+    let before = files.map(read);
+    let obstacles = files.map(|file| block_writes(&house.server, file));
+
+    house.server.start();
+    house.server.cli().retry("gpio wire m0/temp m0/lamp --below 5 --until 6");
+    house.server.wait_for_log("cannot save a spare copy of the rules");
+    for obstacle in obstacles {
+        fs::remove_dir(obstacle).unwrap();
+    }
+
+    for (file, old) in files.into_iter().zip(before) {
+        wait::until(&format!("{file} is saved"), || read(file).is_some() && read(file) != old);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_write_deletes_the_saved_tokens_only_after_a_revocation() {
+    const FILE: &str = "past/saved-access";
+    let mut server = new_server();
+    server.start();
+    let read = || fs::read(server.data_dir().join(FILE)).ok();
+    wait::until("the file is saved", || read().is_some());
+
+    let obstacle = block_writes(&server, FILE);
+    let before = read();
+    create_token(&server, "phone");
+    server.wait_for_log("it may reject all clients");
+    assert!(read() == before, "the old file stays");
+
+    fs::remove_dir(obstacle).unwrap();
+    wait::until("the write is retried", || read().is_some() && read() != before);
+
+    block_writes(&server, FILE);
+    server.cli().retry("access revoke phone");
+    assert_eq!(read(), None);
 }
