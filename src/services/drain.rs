@@ -16,14 +16,12 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::future::{or, pending};
 use solder_base::signal::{Job, finished};
+use solder_base::types::reserved::{DRAINED_NAMES_PREFIX, DRAINS_PREFIX};
 use solder_base::types::{Bytes, DeleteRangeRequest, Error, KeyRange, NodeId, PutRequest, TxnOp};
 use solder_cluster::member::{Cluster, SharedEvent, WatchStream, into_events};
 use solder_raft_store::store::RevRecord;
 
 use super::names::{decode_id, encode_id, parse_member};
-
-pub(super) const DRAINS_PREFIX: &str = "/_solder/drains/";
-pub(super) const NAMES_PREFIX: &str = "/_solder/drained/";
 
 /// The reason is published with each drained instance, whose size is limited.
 pub(super) const REASON_BYTES_MAX: usize = 200;
@@ -101,7 +99,7 @@ impl DrainTarget {
 }
 
 pub(super) fn name_key(member: NodeId) -> Bytes {
-    format!("{NAMES_PREFIX}{member}").into_bytes().into()
+    format!("{DRAINED_NAMES_PREFIX}{member}").into_bytes().into()
 }
 
 /// Writes the key, or deletes it if there is no value.

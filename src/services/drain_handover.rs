@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use async_io::Timer;
 use solder_base::blocking::unblock;
+use solder_base::types::reserved::{DRAINED_NAMES_PREFIX, DRAINS_PREFIX};
 use solder_base::types::{Error, KeyRange, NodeId, TxnOp};
 use solder_cluster::board::{self, record};
 use solder_cluster::member::Cluster;
 
 use crate::RestoredDrains;
-use crate::drain::{DRAINS_PREFIX, DrainTable, DrainTarget, NAMES_PREFIX, name_key, set_key};
+use crate::drain::{DrainTable, DrainTarget, name_key, set_key};
 use crate::names::parse_member;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -84,14 +85,14 @@ struct Handover {
 impl Handover {
     async fn read(cluster: &Cluster) -> Result<Handover, Error> {
         let ranges =
-            [DRAINS_PREFIX, NAMES_PREFIX].map(|prefix| KeyRange::prefix(prefix.as_bytes()));
+            [DRAINS_PREFIX, DRAINED_NAMES_PREFIX].map(|prefix| KeyRange::prefix(prefix.as_bytes()));
         let (rows, _) = cluster.read_ranges(&ranges).await?;
 
         let mut drains = DrainTable::default();
         let mut stored_names = BTreeMap::new();
         for row in &rows {
             let key = String::from_utf8_lossy(&row.key);
-            if let Some(member) = key.strip_prefix(NAMES_PREFIX).and_then(parse_member) {
+            if let Some(member) = key.strip_prefix(DRAINED_NAMES_PREFIX).and_then(parse_member) {
                 stored_names.insert(member, String::from_utf8_lossy(&row.value).into_owned());
             } else {
                 drains.apply(row);

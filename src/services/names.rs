@@ -12,13 +12,12 @@
 
 use solder_base::input::percent::decode_path;
 use solder_base::input::{self, percent_encode};
+use solder_base::types::reserved::{DEFAULT_REGISTRATIONS, OTHER_REGISTRATIONS};
 use solder_base::types::{Bytes, NodeId};
 
 /// The key prefix of all service instances.
 pub const SERVICES_PREFIX: &str = "services/";
 
-const DEFAULT_REGISTRATIONS: &str = "/_solder/services/";
-const OTHER_REGISTRATIONS: &str = "/_solder/instances/";
 pub(super) const REGISTRATION_PREFIXES: [&str; 2] = [DEFAULT_REGISTRATIONS, OTHER_REGISTRATIONS];
 
 /// Percent-encoding can triple an ID's length, and the result must fit in a key.

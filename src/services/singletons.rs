@@ -16,11 +16,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::DRAINS_PREFIX;
 use solder_base::types::{Bytes, Error, KeyRange, NodeId, Revision};
 use solder_cluster::member::Cluster;
 use solder_raft_store::store::{RecordRef, RevRecord};
 
-use crate::drain::{DRAINS_PREFIX, DrainTarget};
+use crate::drain::DrainTarget;
 use crate::{Instance, InstanceId, SERVICES_PREFIX, dns_label, validate_name};
 
 /// A drop-in keeps a unit from starting without its lock. It is in /etc, so that it also applies

@@ -1,6 +1,7 @@
 //! Parses the web UI's cookies, which hold either an access token or a user's login token.
 
-use solder_cluster::auth::{BROWSER_PREFIX, Credential};
+use solder_base::types::reserved::BROWSER_PREFIX;
+use solder_cluster::auth::Credential;
 use solder_http::Requester;
 
 pub(crate) const ACCESS_COOKIE: &str = "solder";

@@ -29,6 +29,7 @@ mod outcome;
 mod private;
 mod range;
 mod reserve;
+pub mod reserved;
 mod start;
 mod test_hooks;
 mod users;
@@ -55,8 +56,7 @@ pub use outcome::{DeleteOutcome, OpOutcome, Outcome, PutOutcome, RangeAt, TxnOut
 pub use private::{PRIVATE_PREFIX, VisibleRange, is_private};
 pub use range::{KeyRange, RangeEnd};
 pub use reserve::ReservePurpose;
+pub use reserved::USERS_ROW;
 pub use start::{ProcessStart, StartHistory};
 pub use test_hooks::{crash_point, pause_point, relaxed_deadline, scaled_timeout, test_variable};
-pub use users::{
-    AuthChange, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User, check_users_size,
-};
+pub use users::{AuthChange, AuthState, PasswordHash, Permission, ROOT, User, check_users_size};

@@ -22,10 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{AuthError, Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
-
-/// The id of the row in the `members` table. No member has this id.
-pub const USERS_ROW: NodeId = NodeId(u64::MAX);
+use super::{AuthError, Bytes, DecodeError, KeyRange, RangeEnd, codec, limits};
 
 const VERSION: u8 = 1;
 

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::types::reserved::BOARD_PREFIX;
 use solder_base::types::{Error, LeaseId, NodeId};
 
 use super::Access;
-use super::token_cache::{BOARD_PREFIX, TokenRecord};
+use super::token_cache::TokenRecord;
 use super::tokens::token_key;
 use crate::auth::{AccessToken, Credential, Rights};
 use crate::engine::internal_keys::put;

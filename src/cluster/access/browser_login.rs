@@ -16,20 +16,17 @@
 use std::time::Duration;
 
 use solder_base::secret::Secret;
+use solder_base::types::reserved::{ACCESS_PREFIX, BROWSER_PREFIX, CODE_PREFIX};
 use solder_base::types::{Bytes, CompareValue, Error, LeaseId, TxnOp};
 
 use super::token_cache::{CachedToken, TokenRecord};
 use super::{Access, AccessError};
-use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, TokenSecret};
+use crate::auth::{AccessToken, Credential, Rights, TokenSecret};
 use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{compare, delete_key, put};
-use crate::threads::token_feed::ACCESS_PREFIX;
 
 /// Long enough to find the phone and to pass the browser's warning.
 pub(super) const CODE_TTL_S: i64 = 600;
-
-/// The name prefix under which the hash of an access token's one-time code is stored.
-const CODE_PREFIX: &str = "~code.";
 
 /// The longest wait for this board's cache of access tokens to reflect its own write.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -35,7 +35,7 @@ pub use self::error::AccessError;
 pub use self::logins::Login;
 use self::logins::Logins;
 pub use self::running_command::RunningCommand;
-pub(crate) use self::token_cache::{BOARD_PREFIX, stored_rights};
+pub(crate) use self::token_cache::stored_rights;
 use self::token_cache::{TokenCache, is_client_token};
 pub use self::tokens::{AccessTokenInfo, NewAccessToken};
 use self::unit_token::UnitTokens;

@@ -5,13 +5,12 @@
 //!   /_solder/access/~revoked      one name per line, oldest first
 //! ```
 
+use solder_base::types::reserved::REVOKED_ROW;
 use solder_base::types::{CompareValue, Error, LeaseId, Revision};
 
 use super::Access;
 use super::tokens::token_key;
 use crate::engine::internal_keys::{compare, put};
-
-pub(super) const REVOKED_ROW: &str = "~revoked";
 
 /// Keeps a typical row within one WAL block.
 const NAMES_MAX: usize = 100;

@@ -20,20 +20,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::{BOARD_PREFIX, BROWSER_PREFIX, REVOKED_ROW};
 use solder_base::types::{Bytes, ClusterId, LeaseId, Membership, NodeId, from_hex, hex};
 
-use super::revoked::REVOKED_ROW;
-use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights};
+use crate::auth::{AccessToken, Credential, Rights};
 use crate::clock::{self, BootInstant};
 use crate::engine::internal_keys::decode_hex;
 use crate::threads::token_feed::TokenRow;
 
 /// The number of expired tokens to remember: as many as can exist at one time.
 const EXPIRED_MAX: usize = 1000;
-
-/// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a
-/// name.
-pub(crate) const BOARD_PREFIX: &str = "~";
 
 /// Returns whether `name` belongs to a token that an operator has created.
 pub(super) fn is_client_token(name: &str) -> bool {

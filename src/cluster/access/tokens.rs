@@ -20,6 +20,7 @@ use futures_lite::future::or;
 use solder_base::input::Url;
 use solder_base::secret::Secret;
 use solder_base::signal::within;
+use solder_base::types::reserved::ACCESS_PREFIX;
 use solder_base::types::{
     Bytes, Command, CompareValue, Error, LeaseId, LeaseRemaining, MemberRow, Revision, TxnOp, hex,
 };
@@ -34,7 +35,6 @@ use crate::board::addresses::{addresses, distinct};
 use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{compare, delete_key, put};
 use crate::membership::MembershipHandle;
-use crate::threads::token_feed::ACCESS_PREFIX;
 
 /// The most access tokens. It keeps the list short enough for an operator to read.
 pub(super) const ACCESS_TOKENS_MAX: usize = 1000;

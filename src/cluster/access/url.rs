@@ -4,8 +4,8 @@
 use solder_base::input::clean_url;
 use solder_base::secret::{Secret, SecretUrl};
 use solder_base::types::from_hex;
+use solder_base::types::reserved::BOARD_PREFIX;
 
-use super::BOARD_PREFIX;
 use crate::auth::Credential;
 
 pub(super) const NAME_BYTES_MAX: usize = 64;

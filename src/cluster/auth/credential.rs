@@ -5,15 +5,12 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use solder_base::secret::Secret;
 use solder_base::types::from_hex;
+use solder_base::types::reserved::BROWSER_PREFIX;
 
 pub const SECRET_BYTES: usize = 16;
 
 /// The secret of an access token. It is random, so even a fast hash reveals nothing about it.
 pub type TokenSecret = Secret<[u8; SECRET_BYTES]>;
-
-/// The prefix of a credential's name if the secret belongs to a browser that uses the named access
-/// token.
-pub const BROWSER_PREFIX: &str = "~browser.";
 
 /// The name and the secret of an access token.
 #[derive(Clone, Debug, PartialEq, Eq)]

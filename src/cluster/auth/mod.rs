@@ -30,7 +30,7 @@ mod scope;
 use std::time::Duration;
 
 pub use self::credential::{
-    BROWSER_PREFIX, Credential, SECRET_BYTES, TokenSecret, is_basic, parse_basic, parse_bearer,
+    Credential, SECRET_BYTES, TokenSecret, is_basic, parse_basic, parse_bearer,
 };
 pub use self::jwt::{Jwt, JwtKeys, VerifiedJwt};
 pub use self::jwt_cache::JwtCache;

@@ -19,18 +19,15 @@
 //! Version 0.4 gives such a token no access to any device, but can list, expire and revoke it.
 
 use solder_base::types::Bytes;
+use solder_base::types::reserved::{SCOPE_MARKER, SWITCH_MARKER};
 
 use super::rights::device_of_prefix;
 use super::{Rights, Scope};
 
-const SCOPE_MARKER: &[u8] = b"/_solder/needs-0.4/";
-
-pub(super) const SWITCH_MARKER: &str = "/_solder/switch/";
-
 impl Rights {
     /// Returns `None` if `prefix` holds a scope that this version does not understand.
     pub fn decode(read_only: bool, prefix: &[u8]) -> Option<Rights> {
-        match prefix.strip_prefix(SCOPE_MARKER) {
+        match prefix.strip_prefix(SCOPE_MARKER.as_bytes()) {
             Some(json) => unmark_devices(serde_json::from_slice(json).ok()?)?.try_into().ok(),
             None if read_only => Some(Rights::read_only(prefix.into())),
             None => Some(Rights::read_write(prefix.into())),
@@ -44,7 +41,7 @@ impl Rights {
 
         let scope = mark_devices(Scope::from(self));
         let json = serde_json::to_vec(&scope).expect("a scope serializes");
-        [SCOPE_MARKER, &json].concat().into()
+        [SCOPE_MARKER.as_bytes(), &json].concat().into()
     }
 
     /// Whether these rights need version 0.4.
@@ -56,7 +53,7 @@ impl Rights {
         let mut prefixes = self.prefixes();
         let first = prefixes.next()?;
         let is_only_right = prefixes.next().is_none() && !self.switches_devices();
-        (is_only_right && !first.starts_with(SCOPE_MARKER)).then_some(first)
+        (is_only_right && !first.starts_with(SCOPE_MARKER.as_bytes())).then_some(first)
     }
 }
 

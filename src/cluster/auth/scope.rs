@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
+use solder_base::types::reserved::SWITCH_MARKER;
 
 use super::rights::{DEVICES_PREFIX, Rights, device_of_prefix};
-use super::rights_codec::SWITCH_MARKER;
 
 /// Every key of a request is compared with each prefix.
 const PREFIXES_MAX: usize = 64;

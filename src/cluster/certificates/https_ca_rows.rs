@@ -9,13 +9,11 @@
 //! The rows are stored among the access tokens, so they arrive as `TokenRow`s.
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::CA_ROW;
 use solder_base::types::{Bytes, NodeId};
 
 use crate::engine::internal_keys::decode_hex;
 use crate::threads::token_feed::TokenRow;
-
-/// The name prefix of these rows.
-pub(super) const CA_ROW: &str = "~ca";
 
 /// The row `~ca`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,21 +21,13 @@ use std::time::Duration;
 
 use async_io::Timer;
 use solder_base::blocking::unblock;
+use solder_base::types::reserved::{ACCESS_PREFIX, RENEWAL_PREFIX};
 use solder_base::types::{Bytes, Command, Error, Forming, LeaseId, NodeId, crash_point, hex};
 use solder_peer::{StagedKey, TlsIdentity};
 
 use super::{CertificateError, Certificates};
 use crate::engine::internal_keys::{delete_key, put};
-use crate::threads::token_feed::{ACCESS_PREFIX, TokenRow};
-
-/// The name prefix of key renewal requests, followed by the id of the member that must renew its
-/// key. The requests are stored among the access tokens because every member sees changes there
-/// immediately. Version 0.1 skips these rows.
-///
-/// ```text
-///   /_solder/access/~renew.8e9e05c52164694d    empty, or why that member has not renewed its key
-/// ```
-const RENEWAL_PREFIX: &str = "~renew.";
+use crate::threads::token_feed::TokenRow;
 
 /// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(4);

@@ -9,13 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::rc::Rc;
 
+use solder_base::types::reserved::SETTINGS_ROW;
 use solder_base::types::{
     AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload,
     USERS_ROW,
 };
 use solder_peer::{ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
-
-const SETTINGS_ROW: NodeId = NodeId(0);
 
 /// A member as shown by `member list`.
 #[derive(Clone, Debug, Default)]

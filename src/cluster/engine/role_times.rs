@@ -14,17 +14,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::types::NodeId;
+use solder_base::types::reserved::ROLE_TIME_PREFIX;
 
 use super::Engine;
 use crate::clock::{self, BootInstant};
 use crate::threads::token_feed::TokenRow;
-
-/// The name prefix of corrections. They are stored among the access tokens, which every member
-/// keeps in memory, and so arrive as `TokenRow`s. Older versions skip them.
-///
-/// For example, if `/_solder/access/~since.1798300000` has the value 1798559200, then the members
-/// whose rows have the time 1798300000 really got their roles at 1798559200.
-pub(crate) const ROLE_TIME_PREFIX: &str = "~since.";
 
 /// Enough for a hundred boards that each join and are promoted.
 const STAMPS_MAX: usize = 256;

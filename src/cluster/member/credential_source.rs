@@ -4,6 +4,7 @@
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use solder_base::types::reserved::{ACCESS_PREFIX, INVITATION_PREFIX};
 use solder_base::types::{Error, KeyRange};
 use solder_peer::{CredentialSource, LocalBoxFuture, StoredCredentials};
 
@@ -11,10 +12,6 @@ use super::Member;
 use crate::certificates::Certificates;
 use crate::engine::Engine;
 use crate::threads::store_thread::StoreThread;
-use crate::threads::token_feed::ACCESS_PREFIX;
-
-/// The key prefix of invitations.
-pub(crate) const INVITATION_PREFIX: &str = "/_solder/join/";
 
 /// How long to wait for the log's last entries to be applied. Without a quorum, they never are.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);

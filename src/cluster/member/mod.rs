@@ -44,7 +44,6 @@ pub use self::board_calls::BoardCallHandle;
 use self::board_calls::BoardCallHandler;
 pub use self::client_urls::client_urls;
 pub use self::cluster::{Cluster, Committed, StartedMember};
-pub(crate) use self::credential_source::INVITATION_PREFIX;
 pub use self::kv::Header;
 pub use self::leases::{LeaseHandle, TimeToLive};
 pub use self::local_reads::{changes_after, into_events};

@@ -17,14 +17,14 @@ use std::{env, fs};
 use async_io::Timer;
 use solder_base::blocking::unblock;
 use solder_base::system::write_atomic;
+use solder_base::types::reserved::{ACCESS_PREFIX, ROLE_TIME_PREFIX};
 use solder_base::types::{Error, LeaseId};
 
 use super::Member;
 use crate::clock;
 use crate::engine::Engine;
 use crate::engine::internal_keys::{delete_key, put};
-use crate::engine::role_times::{ROLE_TIME_PREFIX, RoleStamp, stamps, wait_for_stamps};
-use crate::threads::token_feed::ACCESS_PREFIX;
+use crate::engine::role_times::{RoleStamp, stamps, wait_for_stamps};
 
 const FILE_NAME: &str = "role-times";
 

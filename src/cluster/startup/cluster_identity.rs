@@ -27,6 +27,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::{IDENTITY_ROW, ROW_TAG, SETTINGS_ROW};
 use solder_base::types::{
     AuthState, Bytes, ClusterId, ClusterRow, Error, Index, MemberRow, NodeId, USERS_ROW,
 };
@@ -36,14 +37,6 @@ use super::token_ledger::TokenLedger;
 use crate::board::ids::derive_id;
 use crate::engine::opened::OpenedMember;
 use crate::member::Member;
-
-/// Rows of the `members` table that describe the cluster. No member has these IDs.
-pub(super) const SETTINGS_ROW: NodeId = NodeId(0);
-const IDENTITY_ROW: NodeId = NodeId(u64::MAX - 1);
-pub(super) const FOUNDING_TOKEN_ROW: NodeId = NodeId(u64::MAX - 2);
-
-/// The first byte of the rows that older versions must ignore.
-pub(super) const TAG: u8 = 0xff;
 
 /// The stored part of a cluster's identity.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -70,7 +63,7 @@ impl IdentityRow {
 
     pub(super) fn encode(&self) -> (NodeId, Bytes) {
         let fields = (self, NamesInBackup::default(), &self.left_out);
-        let bytes = postcard::to_io(&fields, vec![TAG]).expect("writing to a Vec cannot fail");
+        let bytes = postcard::to_io(&fields, vec![ROW_TAG]).expect("writing to a Vec cannot fail");
         (IDENTITY_ROW, bytes.into())
     }
 
@@ -81,7 +74,7 @@ impl IdentityRow {
 
     /// Ignores any fields that a newer version has appended.
     fn decode(bytes: &[u8]) -> Option<IdentityRow> {
-        let (row, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[TAG])?).ok()?;
+        let (row, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[ROW_TAG])?).ok()?;
         let ((backup, names), rest): (NamesInBackup, _) = postcard::take_from_bytes(rest).ok()?;
         let mut left_out: TokenLedger = postcard::from_bytes(rest).unwrap_or_default();
         left_out.add_names(&names, backup.unwrap_or_default());

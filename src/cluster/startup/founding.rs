@@ -13,12 +13,13 @@
 
 use std::collections::BTreeMap;
 
+use solder_base::types::reserved::SETTINGS_ROW;
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, Forming, MemberRow, Membership, NodeId,
 };
 use solder_raft_store::store::{Store, StoreError};
 
-use super::cluster_identity::{IdentityRow, SETTINGS_ROW};
+use super::cluster_identity::IdentityRow;
 use super::founding_token;
 use crate::board::data_dir::random_id;
 use crate::board::identity::Identity;

@@ -10,14 +10,14 @@
 
 use std::path::Path;
 
+use solder_base::types::reserved::{FOUNDING_TOKEN_ROW, ROW_TAG};
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_raft_store::snapshot;
 
-use super::cluster_identity::{FOUNDING_TOKEN_ROW, TAG};
 use crate::board::ids::derive_id;
 
 pub(super) fn encode(token: &str) -> (NodeId, Bytes) {
-    let mut row = vec![TAG];
+    let mut row = vec![ROW_TAG];
     row.extend(derive_id([token.as_bytes()]).to_be_bytes());
     (FOUNDING_TOKEN_ROW, row.into())
 }

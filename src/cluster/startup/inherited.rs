@@ -16,18 +16,15 @@
 use std::mem;
 
 use serde_json::Value;
+use solder_base::types::reserved::{
+    ACCESS_PREFIX, BOARD_PREFIX, BROWSER_PREFIX, INVITATION_PREFIX, SETTINGS_ROW,
+};
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
     is_private,
 };
 use solder_raft_store::snapshot::{InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
 use solder_raft_store::store::Store;
-
-use super::cluster_identity::SETTINGS_ROW;
-use crate::access::BOARD_PREFIX;
-use crate::auth::BROWSER_PREFIX;
-use crate::member::INVITATION_PREFIX;
-use crate::threads::token_feed::ACCESS_PREFIX;
 
 /// The access tokens and invitations of one cluster.
 #[derive(Clone, Debug, Default)]

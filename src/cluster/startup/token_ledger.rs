@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::BOARD_PREFIX;
 
 use super::cluster_identity::ClusterSummary;
 use super::inherited::{InheritedTokens, secret_hash, token_name};
-use crate::access::BOARD_PREFIX;
 use crate::board::ids::derive_id;
 
 /// Two entries for each token that a cluster can have. Tokens beyond this count as revoked.
@@ -127,12 +127,13 @@ impl TokenLedger {
 
 #[cfg(test)]
 mod tests {
+    use solder_base::types::reserved::ROW_TAG;
     use solder_base::types::{ClusterId, Index, LeaseId};
     use solder_raft_store::snapshot::{InternalKey, InternalKeys};
 
     use super::TokenState::{Doubtful, Revoked, Unrevoked};
     use super::*;
-    use crate::startup::cluster_identity::{IdentityRow, TAG};
+    use crate::startup::cluster_identity::IdentityRow;
 
     fn phone(secret: &str) -> InheritedTokens {
         let value = format!(r#"{{"hash":"{secret}"}}"#).into_bytes().into();
@@ -153,7 +154,7 @@ mod tests {
     fn restored_by_version_0_3(backup: &ClusterSummary) -> TokenLedger {
         let (id, _) = IdentityRow::default().encode();
         let fields = (Some(1_u64), 0_u8, Some(backup.fingerprint()), vec!["phone"]);
-        let row = postcard::to_io(&fields, vec![TAG]).unwrap();
+        let row = postcard::to_io(&fields, vec![ROW_TAG]).unwrap();
         ClusterSummary::new(ClusterId(9), Index(1), &[(id, row.into())]).left_out
     }
 

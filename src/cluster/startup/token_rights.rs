@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use solder_base::types::reserved::{ACCESS_PREFIX, BOARD_PREFIX};
 use solder_raft_store::snapshot::{InternalKey, InternalKeys};
 
 use super::inherited::{restored_from, token_name};
 use super::{InheritedTokens, Predecessor};
-use crate::access::{BOARD_PREFIX, stored_rights};
+use crate::access::stored_rights;
 use crate::auth::Rights;
 use crate::board;
 use crate::threads::saved_access::AccessRules;
-use crate::threads::token_feed::ACCESS_PREFIX;
 
 impl InheritedTokens {
     /// The tokens of a board whose server may be running. Empty if they are unreadable.

@@ -11,12 +11,10 @@ use std::collections::BTreeSet;
 
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::ACCESS_PREFIX;
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, Outcome, RangeAt, RangeRequest};
 use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::store::{RangeCursor, ReadError, SliceLimits, Store, StoreError};
-
-/// The key prefix of access tokens. The token's name follows it.
-pub(crate) const ACCESS_PREFIX: &str = "/_solder/access/";
 
 /// How much is read from the store at a time.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };

@@ -12,6 +12,7 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
+use solder_base::types::reserved::SETTINGS_ROW;
 use solder_base::types::{
     Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision,
     USERS_ROW, is_private, limits,
@@ -260,8 +261,6 @@ impl StoreBuilder {
 
 /// Raises the feature level in the cluster's settings, which keeps older versions out.
 fn raise_to_large_level(members: &mut Vec<(NodeId, Bytes)>) {
-    const SETTINGS_ROW: NodeId = NodeId(0);
-
     let stored = members.iter().find(|(id, _)| *id == SETTINGS_ROW);
     let mut settings = stored.and_then(|(_, row)| ClusterRow::decode(row).ok()).unwrap_or_default();
     settings.level = settings.level.max(Command::LARGE_LEVEL);

@@ -1,8 +1,9 @@
-//! Reads and updates the `members` table. It has one row per member, and rows under reserved ids:
-//! row 0 holds the cluster's settings, and `USERS_ROW` (`u64::MAX`) holds the users and roles.
+//! Reads and updates the `members` table. It has one row per member, and the rows that
+//! [`reserved`](solder_base::types::reserved) lists.
 
 use std::collections::BTreeMap;
 
+use solder_base::types::reserved::SETTINGS_ROW;
 use solder_base::types::{
     AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error,
     MemberRow, MembershipChange, NodeId, Outcome, RoleChange, USERS_ROW, check_users_size,
@@ -10,9 +11,6 @@ use solder_base::types::{
 
 use super::apply::{Applier, ApplyError};
 use super::{Store, StoreError, Table, format};
-
-/// The id of the row with the cluster's settings.
-const CLUSTER: NodeId = NodeId(0);
 
 impl Applier<'_> {
     /// Applies a membership change. For a new member, `info` is its encoded row. For a promotion or
@@ -117,9 +115,9 @@ impl Applier<'_> {
         &mut self,
         change: impl FnOnce(&mut ClusterRow),
     ) -> Result<Outcome, ApplyError> {
-        let mut row = self.read_row(CLUSTER, ClusterRow::decode).unwrap_or_default();
+        let mut row = self.read_row(SETTINGS_ROW, ClusterRow::decode).unwrap_or_default();
         change(&mut row);
-        self.write_row(CLUSTER, &row.encode());
+        self.write_row(SETTINGS_ROW, &row.encode());
 
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }

@@ -1,9 +1,9 @@
 //! Selects the keys that a lookup needs, for when it has to read the store. There is no I/O here.
 
 use solder_base::types::KeyRange;
+use solder_base::types::reserved::DRAINS_PREFIX;
 
 use super::entry::{Board, Query};
-use crate::drain::DRAINS_PREFIX;
 use crate::names::{
     REGISTRATION_PREFIXES, SERVICES_PREFIX, dns_label, parse_instance_key, parse_registration_key,
 };

@@ -25,6 +25,7 @@ use std::time::Duration;
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
 use solder_base::secret::Secret;
+use solder_base::types::reserved::{INVITATION_PREFIX, INVITATION_USE_PREFIX};
 use solder_base::types::{
     Bytes, Command, CompareValue, Error, KeyRange, LeaseId, NodeId, RangeRequest, Revision, TxnOp,
     from_hex, hex,
@@ -34,9 +35,6 @@ use solder_peer::JoinVerifier;
 use super::Joining;
 use super::error::AdmissionError;
 use crate::engine::internal_keys::{compare, delete, delete_key, put};
-
-const TOKEN_PREFIX: &str = "/_solder/join/";
-const USE_PREFIX: &str = "/_solder/joined/";
 
 /// The most tokens at one time. It keeps the list short enough for an operator to read.
 pub(super) const TOKENS_MAX: usize = 1000;
@@ -147,14 +145,14 @@ impl Joining {
 
     /// All tokens, in the order of their ids.
     pub(super) async fn tokens(&self) -> Result<Vec<StoredToken>, Error> {
-        self.read_tokens(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await
+        self.read_tokens(KeyRange::prefix(INVITATION_PREFIX.as_bytes())).await
     }
 
     /// Returns whether a token can still admit a board. Voters announce themselves by mDNS while
     /// that is so. This needs no quorum, because voters whose addresses have all changed must find
     /// each other too.
     pub(super) async fn has_open_token(&self) -> Result<bool, Error> {
-        let rows = self.engine.read_hidden(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await?;
+        let rows = self.engine.read_hidden(KeyRange::prefix(INVITATION_PREFIX.as_bytes())).await?;
         let mut tokens =
             rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
         Ok(tokens.any(|token| self.is_ours(&token) && !token.is_used_up()))
@@ -166,7 +164,7 @@ impl Joining {
 
         // Keys that do not hold a token of this cluster are skipped.
         let tokens = reader.filter_map(|row| {
-            let id = row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?;
+            let id = row.key.strip_prefix(INVITATION_PREFIX.as_bytes())?;
             let id = str::from_utf8(id).ok()?.to_owned();
             let token: JoinToken = serde_json::from_slice(row.value).ok()?;
             if !self.is_ours(&token) {
@@ -347,11 +345,11 @@ impl Joining {
 }
 
 fn token_key(id: &str) -> String {
-    format!("{TOKEN_PREFIX}{id}")
+    format!("{INVITATION_PREFIX}{id}")
 }
 
 fn use_key(id: &str, key_hash: &str) -> String {
-    format!("{USE_PREFIX}{id}/{key_hash}")
+    format!("{INVITATION_USE_PREFIX}{id}/{key_hash}")
 }
 
 fn parse_member_id(value: &[u8]) -> Option<NodeId> {

@@ -191,3 +191,15 @@ fn three_boards_form_a_cluster_on_loopback() {
         assert_eq!(cluster.cli(board).retry("get lamp --print-value-only"), "on\n");
     }
 }
+
+#[test]
+fn a_restore_names_the_omitted_tokens_of_a_cluster_from_a_discovery_url() {
+    let cluster = loopback::form_cluster(1, EMPTY_CONFIG);
+    let cli = cluster.cli(0).current_dir(cluster.dir(0));
+    cli.retry("access new zebra");
+    cli.ok("snapshot save backup.db");
+
+    let restore = cli.run("snapshot restore backup.db --data-dir restored");
+
+    assert_contains(&(restore.stdout + &restore.stderr), "zebra");
+}
