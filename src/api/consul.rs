@@ -1,8 +1,6 @@
 //! `/v1`: Consul's discovery API. This file authorizes requests and sends responses. The calls
 //! themselves are in `solder_services::consul`.
 
-use std::time::Duration;
-
 use futures_lite::future;
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
@@ -21,9 +19,6 @@ use crate::lists::{List, ListBody, ListKind};
 
 /// Far more than the largest valid registration. The output of a check can be this long.
 const BODY_BYTES_MAX: usize = 64 << 10;
-
-/// How long to wait for the leader's report on the members. The leader may have just failed.
-const CONTACTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles a request. `path` is what follows `/v1`.
 pub(crate) async fn handle(
@@ -139,7 +134,9 @@ impl Membership for Api {
 
     fn offline(&self) -> Boxed<'_, Vec<NodeId>> {
         Box::pin(async {
-            let report = within(CONTACTS_TIMEOUT, self.member.membership().contacts()).await;
+            let report =
+                within(self.member.call_timeouts().details, self.member.membership().contacts())
+                    .await;
             let roles = report.and_then(Result::ok).unwrap_or_default();
             self.member.health().unreachable_members(&roles)
         })

@@ -33,12 +33,6 @@ const INTERVAL_PER_BOARD: Duration = Duration::from_millis(200);
 /// The number of boards that are asked concurrently at their client URLs.
 const CONCURRENT_MAX: usize = 8;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The timeout for a board's status over the peer connections, which need no handshake. It leaves
-/// `solder status` enough time for the rest of the overview.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The number of addresses to try for each board. A board lists its best addresses first.
 const URLS_MAX: usize = 3;
 
@@ -130,8 +124,9 @@ impl BoardPoller {
         self.results.borrow_mut().retain(|id, _| is_member(id));
         self.timed_out.borrow_mut().retain(is_member);
 
+        let timeout = member.call_timeouts().quorum;
         let poll = async |info: &MemberInfo| {
-            let call = board_calls::send(member, info.id, &BoardCall::OwnStatus, STATUS_TIMEOUT);
+            let call = board_calls::send(member, info.id, &BoardCall::OwnStatus, timeout);
             let result = match call.await {
                 Ok(json) => Ok(Rc::new(BoardReport::from_json(&json))),
                 Err(CallFailure::Undelivered(BoardCallError::Timeout)) => Err(PollError::Timeout),
@@ -197,7 +192,7 @@ pub(super) async fn get_from_board(
         return Err(BoardRequestError::UnknownBoard { board: board.to_owned() });
     };
 
-    let response = board_calls::send(member, info.id, call, REQUEST_TIMEOUT).await;
+    let response = board_calls::send(member, info.id, call, member.call_timeouts().query).await;
     response.map_err(|source| BoardRequestError::Call { board: board.to_owned(), source })
 }
 
@@ -209,7 +204,9 @@ pub(crate) async fn post_to_all(member: &Member, path: &str, body: &str) -> Vec<
     let peers = members.into_iter().filter(|info| info.id != member.id()).take(CONCURRENT_MAX);
 
     let request = PlainRequest { method: "POST", path, content_type: "application/json", body };
-    let responses = join_all(peers.map(|info| request_json(info, &security, request))).await;
+    let timeout = member.call_timeouts().query;
+    let responses =
+        join_all(peers.map(|info| request_json(info, &security, request, timeout))).await;
     responses.into_iter().flatten().collect()
 }
 
@@ -218,10 +215,11 @@ async fn request_json(
     info: MemberInfo,
     security: &Arc<Security>,
     request: PlainRequest<'_>,
+    timeout: Duration,
 ) -> Option<BoardResponse> {
     let endpoints = info.client_urls.iter().filter_map(|url| https_endpoint(url, security));
     for endpoint in endpoints.take(URLS_MAX) {
-        if let Ok(response) = send_plain(&endpoint, request, REQUEST_TIMEOUT).await
+        if let Ok(response) = send_plain(&endpoint, request, timeout).await
             && response.status == status::OK
             && let Ok(json) = serde_json::from_slice(&response.body)
         {

@@ -21,10 +21,6 @@ use solder_peer::{ExchangeError, MemberList, MemberListClient, PeerUrl};
 use super::error::{MemberListError, ServeError};
 use super::waiting::WaitingServer;
 
-/// The timeout per request. A TLS handshake takes a small board half a second, and the peer may
-/// still be starting.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The time between two rounds.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -63,7 +59,8 @@ pub(super) fn start_mode(
     }
 
     let tls = settings.peers.peer_tls.clone();
-    let others = OtherBoards { client: MemberListClient::new(tls, SystemTime::now)?, urls };
+    let client = MemberListClient::new(tls, SystemTime::now)?;
+    let others = OtherBoards { client, urls, timeout: options.timing.calls().query };
     if settings.cluster.joins_existing {
         let joining = Box::pin(join(&others, settings, options, waiting));
         return waiting.serve_during(joining);
@@ -82,12 +79,13 @@ struct OtherBoards {
     client: MemberListClient,
     /// The peer URLs of each board.
     urls: Vec<Vec<PeerUrl>>,
+    timeout: Duration,
 }
 
 impl OtherBoards {
     /// Asks all boards concurrently. Returns a member list or an error for each.
     async fn fetch_member_lists(&self) -> Vec<Result<MemberList, ExchangeError>> {
-        join_all(self.urls.iter().map(|urls| self.client.fetch(urls, REQUEST_TIMEOUT))).await
+        join_all(self.urls.iter().map(|urls| self.client.fetch(urls, self.timeout))).await
     }
 }
 

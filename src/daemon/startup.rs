@@ -257,6 +257,7 @@ impl DynamicStartup<'_> {
             client_urls: &settings.clients.advertise_client_urls,
             hardware: &self.options.hardware,
             key_dir: &self.tls_dir,
+            timeouts: self.options.timing.calls(),
             on_wait: &|reason| self.waiting.set_reason(reason),
         };
         let joining = Box::pin(join::join_cluster(join_options, &mut keys));

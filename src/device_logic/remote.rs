@@ -6,7 +6,7 @@
 //!    the output only if the claim has succeeded.
 //! 3. The board publishes the outcome with the new state, in `answers` of its report (the key
 //!    `info`).
-//! 4. If no outcome arrives within [`CLAIM_TIMEOUT`], the client *withdraws* the command, provided
+//! 4. If no outcome arrives in time, the client *withdraws* the command, provided
 //!    that `set` is still at revision R.
 //!
 //! The claim and the withdrawal have the same condition, so at most one of them succeeds. A command
@@ -18,21 +18,12 @@
 
 use std::time::Duration;
 
-use solder_base::types::Revision;
+use solder_base::types::{CallTimeouts, Revision};
 
 use super::{Failure, Level, Outcome, Report, UNKNOWN};
 
-/// How long a board may take to claim a command.
-pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// How long a board may take to execute a claimed command, including programs and interlock pauses.
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How long the result of a command without a claim may still be in transit after a withdrawal.
-const GRACE_PERIOD: Duration = Duration::from_secs(1);
-
-/// How long a client waits for the result of a safe command while the store is full.
-const SAFE_COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state machine of a client that has sent one command.
 pub struct RemoteCommand {
@@ -40,6 +31,8 @@ pub struct RemoteCommand {
     confirmation: Confirmation,
     may_withdraw: bool,
     execution_timeout: Duration,
+    /// How long the result of a command without a claim may still be in transit after a withdrawal.
+    grace_period: Duration,
 }
 
 /// How a report shows that a command has succeeded.
@@ -83,31 +76,32 @@ pub enum Withdrawal {
 
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
-    pub fn new(revision: Revision, confirmation: Confirmation) -> (RemoteCommand, NextStep) {
+    pub fn new(
+        revision: Revision,
+        confirmation: Confirmation,
+        timeouts: CallTimeouts,
+    ) -> (RemoteCommand, NextStep) {
         let command = Self {
             revision,
             confirmation,
             may_withdraw: true,
             execution_timeout: EXECUTION_TIMEOUT,
+            grace_period: timeouts.peer_call,
         };
-        (command, NextStep::Wait(CLAIM_TIMEOUT))
+        (command, NextStep::Wait(timeouts.claim))
     }
 
     /// Starts to follow a command for the safe level that was written to a full store.
-    pub fn safe(revision: Revision) -> (RemoteCommand, NextStep) {
-        let command = Self {
-            revision,
-            confirmation: Confirmation::Answer,
-            may_withdraw: false,
-            execution_timeout: EXECUTION_TIMEOUT,
-        };
-        (command, NextStep::Wait(SAFE_COMMAND_TIMEOUT))
+    pub fn safe(revision: Revision, timeouts: CallTimeouts) -> (RemoteCommand, NextStep) {
+        let (command, _) = RemoteCommand::new(revision, Confirmation::Answer, timeouts);
+        // There is no withdrawal, and so no second wait.
+        (RemoteCommand { may_withdraw: false, ..command }, NextStep::Wait(2 * timeouts.claim))
     }
 
     /// Starts to follow a value for a virtual number, which waits for no program or interlock.
-    pub fn number(revision: Revision) -> (RemoteCommand, NextStep) {
-        let (command, step) = RemoteCommand::new(revision, Confirmation::Answer);
-        (RemoteCommand { execution_timeout: CLAIM_TIMEOUT, ..command }, step)
+    pub fn number(revision: Revision, timeouts: CallTimeouts) -> (RemoteCommand, NextStep) {
+        let (command, step) = RemoteCommand::new(revision, Confirmation::Answer, timeouts);
+        (RemoteCommand { execution_timeout: timeouts.claim, ..command }, step)
     }
 
     /// Returns the outcome of the command, if this report has it.
@@ -152,7 +146,7 @@ impl RemoteCommand {
                 NextStep::ReportWithdrawn
             }
             // The board executes such a command, for example a press, without claiming it.
-            Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),
+            Withdrawal::Unclaimed => NextStep::Wait(self.grace_period),
             Withdrawal::TooLate => NextStep::Wait(self.execution_timeout),
             Withdrawal::Failed => NextStep::ReportUnconfirmed,
         }

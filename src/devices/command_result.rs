@@ -4,7 +4,6 @@
 //! to send it again.
 
 use solder_base::types::Error;
-use solder_device_logic::remote::CLAIM_TIMEOUT;
 use solder_device_logic::{Control, Failure, Outcome, StoredCommand};
 
 /// The result of a successful command.
@@ -96,11 +95,8 @@ pub enum Rejection {
 pub enum OfflineError {
     #[error("{board} is offline, so the command was not sent")]
     NotSent { board: String },
-    #[error(
-        "{board} did not respond within {} s, so the command was withdrawn",
-        CLAIM_TIMEOUT.as_secs()
-    )]
-    Withdrawn { board: String },
+    #[error("{board} did not respond within {waited_s} s, so the command was withdrawn")]
+    Withdrawn { board: String, waited_s: u64 },
 }
 
 /// Why the outcome of a command is unknown. The command may have taken effect, or may still do so.

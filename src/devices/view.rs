@@ -39,9 +39,6 @@ use super::report_checks;
 /// The pause after the keys could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long `read` waits for a quorum before it treats this server as cut off.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// How long a new subscriber waits for the first read of all devices.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -210,7 +207,7 @@ impl View {
     pub async fn read(&self) -> Result<DeviceRegistry, Error> {
         let cluster = &self.0.cluster;
         let is_current = cluster.is_current()
-            && within(BARRIER_TIMEOUT, cluster.read_barrier()).await == Some(Ok(()));
+            && within(cluster.call_timeouts().quorum, cluster.read_barrier()).await == Some(Ok(()));
         let (registry, _) = self.read_local(is_current).await?;
         Ok(registry)
     }

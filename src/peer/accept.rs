@@ -94,7 +94,7 @@ async fn serve(
 
     // A member's lane stops being pending now, and a joining board once it has proven that it may
     // join. A single request counts as pending until it closes.
-    let timeout = shared.limits.greeting_timeout;
+    let timeout = shared.timeouts.get().handshake;
     match theirs.purpose {
         Purpose::Urgent | Purpose::Bulk => {
             release_pending_slot(&shared, id);
@@ -119,7 +119,7 @@ async fn serve(
             with_timeout(timeout, credentials::serve(&shared, stream, &theirs)).await;
         }
         Purpose::MemberList => {
-            with_timeout(BYE_TIMEOUT, member_query::serve(&shared, stream, &theirs)).await;
+            with_timeout(timeout, member_query::serve(&shared, stream, &theirs)).await;
         }
     }
 
@@ -133,14 +133,14 @@ async fn handshake(
     is_tls: bool,
 ) -> io::Result<(PeerStream, Greeting)> {
     let handshake = async {
-        configure_socket(&socket, shared.limits.ack_timeout)?;
+        configure_socket(&socket, shared.timeouts.get().acknowledgement)?;
         let mut stream =
             if is_tls { shared.accept_tls(socket).await? } else { PeerStream::Plain(socket) };
         let theirs = read_greeting(&mut stream).await?;
         Ok((stream, theirs))
     };
 
-    match with_timeout(shared.limits.greeting_timeout, handshake).await {
+    match with_timeout(shared.timeouts.get().handshake, handshake).await {
         Some(result) => result,
         None => Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for the greeting")),
     }

@@ -43,7 +43,7 @@
 //!   connection, in either direction, before anything it sends is trusted. A successor key signed
 //!   by the listed key is also accepted (`identity::handover`).
 //! - TCP detects failed links. Each side sends a ping or pong about every `Limits::tick_interval`,
-//!   and the connection fails if data is not acknowledged within `Limits::ack_timeout`. A frozen
+//!   and the connection fails if data is not acknowledged in time. A frozen
 //!   peer stays connected, but is reported as unreachable once it misses a ping.
 //! - The engine is notified immediately of a new connection (`PeerEvent::Connected`), and of a peer
 //!   process that exited and thereby closed its connections (`PeerEvent::Disconnected`).

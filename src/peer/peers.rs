@@ -19,7 +19,7 @@ use async_io::Timer;
 use futures_lite::FutureExt as _;
 use smol::{LocalExecutor, Task};
 use solder_base::tls::Clock;
-use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
+use solder_base::types::{Bytes, CallTimeouts, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_raft_store::raft::HistoryReport;
 use solder_raft_store::replica::PeerMessage;
 
@@ -103,6 +103,14 @@ impl Peers {
         let peers = Peers { shared, accept_tasks: RefCell::default(), wall_clock, _ticker: ticker };
         peers.spawn_acceptors(listeners);
         Ok(peers)
+    }
+
+    /// Sets the timeouts for new connections, and for the current members.
+    pub fn set_timeouts(&self, timeouts: CallTimeouts) {
+        self.shared.timeouts.set(timeouts);
+        for peer in self.shared.peers.borrow().values() {
+            peer.set_timeouts(timeouts);
+        }
     }
 
     fn spawn_acceptors(&self, listeners: Vec<PeerListener>) {

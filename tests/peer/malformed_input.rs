@@ -205,7 +205,7 @@ fn flood_of_reminders_is_limited_by_the_inbox_size() {
 fn closes_a_connection_without_a_complete_greeting_after_a_timeout() {
     run(async {
         let mut options = options(1);
-        options.limits.greeting_timeout = Duration::from_millis(50);
+        options.limits.timeouts.handshake = Duration::from_millis(50);
         let node = PeerNode::start_with(options);
 
         let mut silent = RawConnection::connect(&node.url).await;

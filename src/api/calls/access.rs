@@ -17,8 +17,7 @@ use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler}
 use crate::codec::text::bad_request;
 use crate::{key_rules, key_writes};
 
-/// How long to wait for the leader to find out which boards are unreachable, and how often to poll.
-const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often to ask whether the leader has found out which boards are unreachable.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl UnaryHandler for rpc::AccessNewRequest {
@@ -195,7 +194,7 @@ async fn offline_members(api: &Api) -> BTreeSet<NodeId> {
 
         // A newly elected leader first has to try to contact the members.
         let is_decided = api.member.health().undecided(&contacts).is_empty();
-        if is_decided || started.elapsed() >= CONTACT_TIMEOUT {
+        if is_decided || started.elapsed() >= api.member.call_timeouts().quorum {
             return api.member.health().unreachable_members(&contacts).into_iter().collect();
         }
 

@@ -15,9 +15,6 @@ use crate::codec::text::bad_request;
 /// etcdctl's default timeout for a command.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for this member to learn of a leadership transfer that has succeeded.
-const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-
 impl UnaryHandler for RelayRequest {
     fn needs(&self) -> Needs {
         match self.action {
@@ -52,7 +49,7 @@ impl UnaryHandler for RelayRequest {
 
         // The client's next request to this member should find the new leader.
         if self.action == RelayAction::MoveLeader {
-            within(NEW_LEADER_TIMEOUT, api.member.ready()).await;
+            within(api.member.call_timeouts().details, api.member.ready()).await;
         }
 
         response.header = Some(api.header());

@@ -25,7 +25,7 @@ use solder_device_logic::Overview;
 use solder_devices::{Command, IfOffline, ReplyState, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};
 
-use super::target::{CommandTarget, DETAILS_TIMEOUT, resolve_name};
+use super::target::{CommandTarget, resolve_name};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, ReadScope,
     bad_request, client, hide_unreadable, overview, send_command, view, waiting_device, withdraw,
@@ -105,7 +105,7 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let response = if own.is_empty() {
         stored.await?
     } else {
-        within(DETAILS_TIMEOUT, stored).await.and_then(Result::ok).unwrap_or(own)
+        within(api.member.call_timeouts().details, stored).await.and_then(Result::ok).unwrap_or(own)
     };
     Ok(response.send(exchange).await?)
 }

@@ -6,7 +6,6 @@
 //! Virtual numbers are found in the same way as outputs.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_cluster::member::Cluster;
@@ -17,9 +16,6 @@ use super::{
     Api, ApiError, ApiResult, Caller, Code, HandlerResult, NOTES_MAX, ReadScope, devices_by_board,
     hide_unreadable, view,
 };
-
-/// How long a response waits for the store if it needs only details, such as a label or a note.
-pub(super) const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CommandTarget {
     pub(super) device: DeviceName,
@@ -118,7 +114,8 @@ impl CommandTarget {
 
         let ends = self.wires.iter().flat_map(|(output, input)| [output, input]);
         let boards: BTreeSet<&str> = ends.map(|device| device.board.as_str()).collect();
-        let Some(Ok(registry)) = within(DETAILS_TIMEOUT, view(api)?.read_boards(boards)).await
+        let Some(Ok(registry)) =
+            within(api.member.call_timeouts().details, view(api)?.read_boards(boards)).await
         else {
             return Ok(Vec::new());
         };

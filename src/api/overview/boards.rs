@@ -15,7 +15,7 @@ use solder_base::logging;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::health::DiskUsage;
+use solder_cluster::health::{DiskUsage, UNRESPONSIVE_FIX};
 use solder_cluster::member::{MemberInfo, MemberRole, Status};
 use solder_raft_store::autopilot::Contact;
 
@@ -26,9 +26,8 @@ use crate::status::{
     BoardDetails, BoardReport, BoardRole, BoardState, BoardStatus, ClusterInfo, to_notes,
 };
 
-/// The timeout for fetching roles from the leader, which may have just failed. After it, the local
-/// view is shown.
-const ROLES_TIMEOUT: Duration = Duration::from_secs(1);
+/// A poll first lists the members, and its requests should time out before it does.
+const POLL_MARGIN: Duration = Duration::from_millis(500);
 
 /// Replaces the other fixes, because a board that is refused for its version is not lost.
 const TOO_OLD_FIX: &str = "upgrade every board that runs Solder 0.3 or older";
@@ -61,10 +60,6 @@ impl StatusCache {
             Some((stored_at, status)) if stored_at.elapsed() < CACHE_TTL => status.upgrade(),
             _ => None,
         }
-    }
-
-    pub(super) fn clear(&self) {
-        self.entry.take();
     }
 
     fn set(&self, status: &Rc<BoardsSnapshot>) {
@@ -180,19 +175,30 @@ fn describe_disk(status: &Status, disk: Option<DiskUsage>) -> String {
 
 /// Returns the status of all boards, from the cache if possible.
 pub(crate) async fn snapshot(api: &Api) -> Result<Rc<BoardsSnapshot>, Error> {
-    if let Some(status) = api.overview.cache.get() {
-        return Ok(status);
+    match api.overview.cache.get() {
+        Some(status) => Ok(status),
+        None => take_snapshot(api, async {}).await,
     }
-
-    let status = Rc::new(take_snapshot(api).await?);
-    api.overview.cache.set(&status);
-    Ok(status)
 }
 
-async fn take_snapshot(api: &Api) -> Result<BoardsSnapshot, Error> {
-    let local_report = Rc::new(own_report(api));
+/// Like `snapshot`, but polls the other boards for their reports, and never uses the cache.
+pub(super) async fn polled_snapshot(api: &Api) -> Result<Rc<BoardsSnapshot>, Error> {
+    let poll = api.overview.peers.poll_now(&api.member);
+    let timeout = api.member.call_timeouts().quorum + POLL_MARGIN;
+    take_snapshot(api, within(timeout, poll)).await
+}
+
+/// All requests to other boards run concurrently, so that together they fit a command's timeout.
+async fn take_snapshot(api: &Api, poll: impl Future) -> Result<Rc<BoardsSnapshot>, Error> {
+    let asked_leader = api.member.maintenance().status().leader;
+    let requests = zip(fetch_roles(api), api.member.health().remote_conditions());
+    let (_, (roles, remote_conditions)) = zip(poll, requests).await;
+
+    // The leader may have been lost during the wait.
     let leader = api.member.maintenance().status().leader;
-    let (roles, all_conditions) = zip(fetch_roles(api), fetch_conditions(api)).await;
+    let roles = if leader == asked_leader { roles } else { Vec::new() };
+    let all_conditions = combine_conditions(api, remote_conditions);
+    let local_report = Rc::new(own_report(api));
 
     let unreachable = api.member.health().unreachable_members(&roles);
     // The members whose reachability is not known yet, because the leader was just elected.
@@ -227,20 +233,22 @@ async fn take_snapshot(api: &Api) -> Result<BoardsSnapshot, Error> {
         conditions: all_conditions.into_iter().filter(is_about_cluster).collect(),
         notes: local_report.cluster_notes.clone(),
     };
-    Ok(BoardsSnapshot { boards, cluster })
+    let status = Rc::new(BoardsSnapshot { boards, cluster });
+    api.overview.cache.set(&status);
+    Ok(status)
 }
 
-/// Fetches the members' roles. Returns an empty list after an error or a timeout.
+/// Fetches the members' roles. Returns an empty list if the leader fails to respond.
 async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
-    match within(ROLES_TIMEOUT, api.member.membership().contacts()).await {
+    match within(api.member.call_timeouts().details, api.member.membership().contacts()).await {
         Some(Ok(roles)) => roles,
         Some(Err(_)) | None => Vec::new(),
     }
 }
 
-/// Fetches the conditions of all boards and of the cluster.
-async fn fetch_conditions(api: &Api) -> Vec<Condition> {
-    let mut all_conditions = api.member.health().cluster_conditions().await;
+/// Returns the conditions of all boards and of the cluster.
+fn combine_conditions(api: &Api, remote: Vec<Condition>) -> Vec<Condition> {
+    let mut all_conditions = api.member.health().with_own_conditions(remote);
 
     // `board_conditions` adds a separate condition for each offline board.
     all_conditions.retain(|condition| !condition.is(conditions::BOARD_OFFLINE));
@@ -298,7 +306,7 @@ fn board_status(
     let offline_reason =
         if board.is_offline() { api.member.health().describe_unreachable(id) } else { None };
     let conditions =
-        board_conditions(api, board, offline_reason.as_deref(), leader.is_some(), all_conditions);
+        board_conditions(api, board, offline_reason.as_deref(), leader, all_conditions);
 
     let state = match board.contact {
         Contact::Unreachable => BoardState::Offline,
@@ -337,7 +345,7 @@ fn board_conditions(
     api: &Api,
     board: &BoardFacts<'_>,
     offline_reason: Option<&str>,
-    has_leader: bool,
+    leader: Option<NodeId>,
     all_conditions: &[Condition],
 ) -> Vec<Condition> {
     let id = board.info.id;
@@ -345,24 +353,27 @@ fn board_conditions(
     let mut found: Vec<Condition> =
         all_conditions.iter().filter(|condition| condition.member == id_text).cloned().collect();
 
+    let is_unresponsive = |condition: &Condition| condition.is(conditions::BOARD_UNRESPONSIVE);
     if board.is_offline() {
+        found.retain(|condition| !is_unresponsive(condition));
         // A board that has joined again shares its name with the member that it was before.
         let name_or_id =
             if api.member.health().has_unique_name(id) { board.name() } else { id_text };
-        let mut condition = offline_condition(api, &name_or_id, offline_reason, has_leader);
+        let mut condition = offline_condition(api, &name_or_id, offline_reason, leader.is_some());
         if api.member.health().too_old_members().contains(&id) {
             TOO_OLD_FIX.clone_into(&mut condition.fix);
         }
         found.push(condition);
     } else if let Err(error @ PollError::Timeout) = &board.polled {
-        let fix = "check whether its process is stopped or its disk is stuck";
-        found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
+        found.retain(|condition| !is_unresponsive(condition));
+        found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), UNRESPONSIVE_FIX));
     }
 
-    // Without a leader, `all_conditions` may lack the conditions of the other boards.
-    let is_leaderless_peer = !has_leader && id != api.member.id();
+    // `all_conditions` may lack the conditions of the other boards.
+    let is_incomplete = leader.is_none() || all_conditions.iter().any(is_unresponsive);
     if let Some(report) = board.report()
-        && is_leaderless_peer
+        && is_incomplete
+        && id != api.member.id()
     {
         found.retain(|known| report.conditions.iter().all(|polled| polled.code != known.code));
         found.extend_from_slice(&report.conditions);

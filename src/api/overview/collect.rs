@@ -13,9 +13,6 @@ use crate::Api;
 use crate::auth::Caller;
 use crate::status::ClusterStatus;
 
-/// How long the overview waits for the other boards.
-const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
-
 /// How long `solder status` waits for the store. The command gives up after five seconds.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -48,11 +45,7 @@ pub(super) async fn complete_status(
 }
 
 async fn read_boards(api: &Api, polls_peers: bool) -> Result<Rc<BoardsSnapshot>, Error> {
-    if polls_peers {
-        within(PEERS_TIMEOUT, api.overview.peers.poll_now(&api.member)).await;
-        api.overview.cache.clear();
-    }
-    boards::snapshot(api).await
+    if polls_peers { boards::polled_snapshot(api).await } else { boards::snapshot(api).await }
 }
 
 /// Adds the boards and the summary to the stored parts.

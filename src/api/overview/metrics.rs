@@ -27,9 +27,9 @@ use crate::status::{
     InstanceStatus, Voters,
 };
 
-/// Longer than a request to a leader that has just failed, and far below Prometheus's default
-/// scrape timeout of 10 seconds.
-const COLLECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for the store, after a request to a leader that has just failed. The sum is far below
+/// Prometheus's default scrape timeout of 10 seconds.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Any client can create subjects by writing keys, so these two limit the size of a response.
 const SERIES_PER_METRIC_MAX: usize = 1000;
@@ -69,7 +69,8 @@ async fn read_status(api: &Api, caller: &Caller) -> Option<ClusterStatus> {
 
     api.overview.scraped.notify();
     let polls_peers = false;
-    within(COLLECT_TIMEOUT, complete_status(api, caller, polls_peers)).await?.ok()
+    let timeout = api.member.call_timeouts().details + STORE_TIMEOUT;
+    within(timeout, complete_status(api, caller, polls_peers)).await?.ok()
 }
 
 /// After each scrape, makes the checks that wait for other machines. The next scrape reports their

@@ -13,8 +13,6 @@
 //! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts
 //! with `~`, unless a member ID follows, so they do not accept these records as tokens.
 
-use std::time::Duration;
-
 use solder_base::secret::Secret;
 use solder_base::types::reserved::{ACCESS_PREFIX, BROWSER_PREFIX, CODE_PREFIX};
 use solder_base::types::{Bytes, CompareValue, Error, LeaseId, TxnOp};
@@ -27,9 +25,6 @@ use crate::engine::internal_keys::{compare, delete_key, put};
 
 /// Long enough to find the phone and to pass the browser's warning.
 pub(super) const CODE_TTL_S: i64 = 600;
-
-/// The longest wait for this board's cache of access tokens to reflect its own write.
-const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name under which an access token's one-time code is stored.
 fn code_name(token_name: &str) -> String {
@@ -87,7 +82,7 @@ impl Access {
     pub(super) async fn wait_for_code(&self, token_name: &str) {
         let name = code_name(token_name);
         let is_cached = || self.cache.borrow().tokens().contains_key(&name);
-        self.engine.wait_with_timeout(CACHE_TIMEOUT, is_cached).await;
+        self.engine.wait_with_timeout(self.engine.call_timeouts().quorum, is_cached).await;
     }
 
     /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
@@ -109,7 +104,11 @@ impl Access {
         log::info!("a browser has logged in with the access token {token_name}");
 
         let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
-        self.engine.wait_with_timeout(CACHE_TIMEOUT, || self.rights(&credential).is_some()).await;
+        self.engine
+            .wait_with_timeout(self.engine.call_timeouts().quorum, || {
+                self.rights(&credential).is_some()
+            })
+            .await;
         Ok(credential)
     }
 

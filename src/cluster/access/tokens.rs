@@ -14,8 +14,6 @@
 //! *code* that logs a browser in to the web UI (see `browser_login`). Each board also has its own
 //! token (see `board_token`).
 
-use std::time::Duration;
-
 use futures_lite::future::or;
 use solder_base::input::Url;
 use solder_base::secret::Secret;
@@ -38,12 +36,6 @@ use crate::membership::MembershipHandle;
 
 /// The most access tokens. It keeps the list short enough for an operator to read.
 pub(super) const ACCESS_TOKENS_MAX: usize = 1000;
-
-/// How long creating a token waits for the boards to serve HTTPS. Some of them may be offline.
-const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long shutdown waits for the checkpoint of the tokens' remaining lifetimes.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Hosts in one URL. The client learns the others from the first that answers.
 const HOSTS_MAX: usize = 4;
@@ -168,7 +160,7 @@ impl Access {
         // A board publishes its URL before it has a certificate, and the client connects to this
         // board first.
         let is_ready = || self.has_https_certificate() && self.all_serve_https();
-        within(HTTPS_READY_TIMEOUT, self.wait_on_tokens_and_key(is_ready)).await;
+        within(self.engine.call_timeouts().quorum, self.wait_on_tokens_and_key(is_ready)).await;
     }
 
     fn has_https_certificate(&self) -> bool {
@@ -295,7 +287,7 @@ impl Access {
 
         if !leases.is_empty() {
             let record = Command::LeaseCheckpoint { leases, only_in: None };
-            within(CHECKPOINT_TIMEOUT, self.engine.propose(&record)).await;
+            within(self.engine.call_timeouts().details, self.engine.propose(&record)).await;
         }
     }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use solder_base::tls::ClientPolicy;
-use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
+use solder_base::types::{AutopilotChange, Bugs, Bytes, CallTimeouts, ClusterId, NodeId, limits};
 use solder_peer::PeerUrl;
 use solder_raft_store::{lease, store, wal};
 
@@ -144,6 +144,12 @@ pub struct TimingOptions {
     pub request_timeout: Duration,
     /// Slower requests are logged, with what they waited for.
     pub slow_request: Duration,
+}
+
+impl TimingOptions {
+    pub fn calls(&self) -> CallTimeouts {
+        CallTimeouts::new(self.election)
+    }
 }
 
 impl Default for TimingOptions {

@@ -186,6 +186,7 @@ impl Engine {
         }
         if let Some(table) = state.take_peer_table() {
             peers.set_members(table);
+            peers.set_timeouts(state.call_timeouts());
         }
 
         for message in state.outbox.to_peers.drain(..) {

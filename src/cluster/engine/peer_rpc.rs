@@ -7,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::mem;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_lite::future::or;
 use smol::LocalExecutor;
@@ -26,9 +26,6 @@ const INCOMING_MAX: usize = 4096;
 /// The most requests that all batches of this member have in flight. The rest of the recipient's
 /// queue is for other members.
 pub(super) const BATCHED_MAX: usize = INCOMING_MAX / 8;
-
-/// How long to wait for a response before assuming that it was lost.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 struct IncomingRequest {
     from: NodeId,
@@ -141,7 +138,7 @@ impl Engine {
 
         let leader = self.leader();
         let leader_changed = returning(self.wait_until(|| self.leader() != leader), None);
-        within(RESPONSE_TIMEOUT, or(responses, leader_changed)).await?
+        within(self.call_timeouts().peer_call, or(responses, leader_changed)).await?
     }
 
     /// Sends a request to another member immediately. The future never completes if the request or

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
-    AlarmKind, ClusterId, ClusterRow, Command, Error, Index, MemberRow, Membership, NodeId,
-    Revision,
+    AlarmKind, CallTimeouts, ClusterId, ClusterRow, Command, Error, Index, MemberRow, Membership,
+    NodeId, Revision,
 };
 use solder_client::rpc::Condition;
 use solder_raft_store::raft::Node;
@@ -68,6 +68,10 @@ impl Engine {
 
     pub(crate) fn election_timeout(&self) -> Duration {
         self.state().options.timing.election
+    }
+
+    pub(crate) fn call_timeouts(&self) -> CallTimeouts {
+        self.state().call_timeouts()
     }
 
     /// How long a request waits for its response.

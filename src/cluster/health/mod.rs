@@ -29,6 +29,7 @@ use solder_base::logging::with_member_names;
 use solder_base::signal::{join_all, within};
 use solder_base::types::{Error, NodeId};
 use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::BOARD_UNRESPONSIVE;
 use solder_client::rpc::conditions::{self, Code};
 use solder_peer::PeerMetrics;
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
@@ -45,8 +46,13 @@ use self::timeout_advice::TimeoutAdvisor;
 use crate::engine::{Engine, EngineEvent, MemberMetrics, Waiters};
 use crate::threads::liveness::Liveness;
 
-/// The leader must respond within a second, so it does not wait longer than this for each member.
-const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
+/// The share of a request's time for which the leader waits for each member. It needs the rest to
+/// respond.
+const COLLECT_SHARE: f32 = 0.7;
+
+/// What to do about a member that is connected, but does not respond in time.
+pub const UNRESPONSIVE_FIX: &str = "check whether its process is stopped or its disk is stuck. On a \
+                                    slow network, raise --election-timeout with `solder cluster set`";
 
 /// Keeps the leader's response far below the size of a frame.
 const CONDITIONS_MAX: usize = 500;
@@ -232,16 +238,30 @@ impl Health {
     }
 
     /// This member's conditions, followed by those of all members that the leader reaches, possibly
-    /// with duplicates. Without a leader, this member asks the members that it reaches.
+    /// with duplicates. Without a leader, this member asks the members that it reaches. A member
+    /// that does not respond in time has the condition `BOARD_UNRESPONSIVE`.
     pub async fn cluster_conditions(&self) -> Vec<Condition> {
-        let others = match self.engine.leader() {
+        self.with_own_conditions(self.remote_conditions().await)
+    }
+
+    /// The first step of `cluster_conditions`.
+    pub async fn remote_conditions(&self) -> Vec<Condition> {
+        match self.engine.leader() {
             Some(leader) if leader != self.engine.id() => {
                 let include_followers = true;
-                self.conditions_of(leader, include_followers).await
+                self.conditions_of(leader, include_followers, self.engine.call_timeouts().details)
+                    .await
             }
             Some(_) => self.collect_from_followers().await,
             None => self.collect_without_leader().await,
-        };
+        }
+    }
+
+    /// The second step of `cluster_conditions`.
+    pub fn with_own_conditions(&self, mut others: Vec<Condition>) -> Vec<Condition> {
+        // The leader may have missed this member's response, which is not needed here.
+        let own_id = self.engine.id().to_string();
+        others.retain(|found| !found.is(BOARD_UNRESPONSIVE) || found.member != own_id);
 
         let mut all = self.conditions();
         all.extend(others);
@@ -278,22 +298,26 @@ impl Health {
 
     async fn collect_from(&self, online: Vec<NodeId>) -> Vec<Condition> {
         let include_followers = false;
-        let requests = online
-            .into_iter()
-            .map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
-
-        // A member that has timed out contributes nothing.
-        let responses = join_all(requests).await;
-        responses.into_iter().flat_map(Option::unwrap_or_default).collect()
+        let timeout = self.engine.call_timeouts().details.mul_f32(COLLECT_SHARE);
+        let requests =
+            online.into_iter().map(|id| self.conditions_of(id, include_followers, timeout));
+        join_all(requests).await.concat()
     }
 
-    /// Asks another member for its conditions. Returns nothing if the request fails.
-    async fn conditions_of(&self, id: NodeId, include_followers: bool) -> Vec<Condition> {
-        let request = PeerRequest::Conditions { of_all: include_followers };
-        match self.engine.call_peer(id, request).await {
-            Some(PeerResponse::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
-            _ => Vec::new(),
+    /// Asks another member for its conditions. If that fails, returns a condition that says so.
+    async fn conditions_of(&self, id: NodeId, of_all: bool, timeout: Duration) -> Vec<Condition> {
+        let call = self.engine.call_peer(id, PeerRequest::Conditions { of_all });
+        if let Some(Some(PeerResponse::Conditions(json))) = within(timeout, call).await
+            && let Ok(conditions) = serde_json::from_str(&json)
+        {
+            return conditions;
         }
+
+        let whose = if of_all { "the other boards'" } else { "its" };
+        let details =
+            format!("it did not respond in time, so {whose} problems may be missing here");
+        let name = self.engine.member_row(id).unwrap_or_default().name;
+        vec![BOARD_UNRESPONSIVE.with(details, UNRESPONSIVE_FIX).about_board(id, name)]
     }
 
     /// Describes the progress of the log replay, or returns `None` once it is complete.

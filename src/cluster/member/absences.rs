@@ -21,9 +21,6 @@ use crate::health::LivenessTimes;
 /// The request is `null`, and the response is an `AbsenceList`.
 const TOPIC: &str = "absences";
 
-/// If the leader takes longer, its previous response applies.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Each absent member's ID, and the milliseconds for which it has been absent.
 type AbsenceList = Vec<(u64, u64)>;
 
@@ -126,8 +123,10 @@ impl Member {
             return true;
         }
 
-        let request = Box::pin(self.board_calls().call_topic(leader, TOPIC, (), REQUEST_TIMEOUT));
-        let Some(Ok(list)) = within(REQUEST_TIMEOUT, request).await else { return false };
+        // If the leader takes longer, its previous response applies.
+        let timeout = self.engine.call_timeouts().details;
+        let request = Box::pin(self.board_calls().call_topic(leader, TOPIC, (), timeout));
+        let Some(Ok(list)) = within(timeout, request).await else { return false };
         absences.replace(&self.engine, list, Instant::now());
         true
     }

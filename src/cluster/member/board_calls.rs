@@ -30,15 +30,8 @@ use solder_raft_store::replica::{BoardCallError, PeerRequest, PeerResponse};
 use super::Member;
 use crate::engine::Engine;
 
-/// A board counts as unreachable if it has no working connection after this long. A TLS handshake
-/// takes half a second on the smallest boards.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-
 /// How often a waiting request checks its connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The leader gives up this much earlier than the sender, so that its error still arrives.
-const FORWARD_MARGIN: Duration = Duration::from_millis(500);
 
 type CallResult = Result<String, BoardCallError>;
 
@@ -123,7 +116,9 @@ impl BoardCallHandle<'_> {
         let remaining = || timeout.saturating_sub(started.elapsed());
 
         while let Some(leader) = forwarder(engine, target) {
-            let forward_timeout = remaining().saturating_sub(FORWARD_MARGIN).max(remaining() / 2);
+            // The leader gives up earlier than the sender, so that its error still arrives.
+            let margin = engine.call_timeouts().round_trip;
+            let forward_timeout = remaining().saturating_sub(margin).max(remaining() / 2);
             let request = request(target, body.clone(), forward_timeout);
             let response = async { Some(engine.call_peer_without_timeout(leader, request).await) };
             let replaced = returning(engine.wait_until(|| engine.leader() != Some(leader)), None);
@@ -186,7 +181,7 @@ fn forwarder(engine: &Engine, target: NodeId) -> Option<NodeId> {
     engine.leader().filter(|&leader| leader != engine.id() && leader != target)
 }
 
-/// Waits until the connection to `target` has been down or unresponsive for `CONNECT_TIMEOUT`. That
+/// Waits until the connection to `target` has been down or unresponsive for too long. That
 /// may have begun before the request, if this board keeps the connection open.
 async fn wait_unreachable(engine: &Engine, target: NodeId) -> BoardCallError {
     let started = Instant::now();
@@ -202,7 +197,7 @@ async fn wait_unreachable(engine: &Engine, target: NodeId) -> BoardCallError {
         let Some(disconnected_for) = link.disconnected_for else { continue };
 
         let tried_for = link.tried_for.unwrap_or(disconnected_for.min(started.elapsed()));
-        if tried_for >= CONNECT_TIMEOUT {
+        if tried_for >= engine.call_timeouts().connect {
             return BoardCallError::Unreachable(engine.describe_unreachable(&link));
         }
     }

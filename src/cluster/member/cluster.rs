@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
-    AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Outcome, ReservePurpose, Revision, TxnOp,
-    TxnRequest,
+    AlarmKind, CallTimeouts, Command, Error, KeyRange, LeaseId, NodeId, Outcome, ReservePurpose,
+    Revision, TxnOp, TxnRequest,
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
@@ -226,6 +226,10 @@ impl Cluster {
 
     pub fn liveness_times(&self) -> LivenessTimes {
         self.member.health().liveness_times()
+    }
+
+    pub fn call_timeouts(&self) -> CallTimeouts {
+        self.member.call_timeouts()
     }
 
     pub fn absent_for(&self, duration: Duration) -> BTreeSet<NodeId> {

@@ -34,16 +34,9 @@ const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
 /// A new dispute is pursued more often, because it is about to stop this member.
 const NEW_DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A member that is behind waits this long for the sender's entries before it responds.
-const APPLY_TIMEOUT: Duration = Duration::from_millis(300);
-
 /// The most members of one kind that are asked at a time. Two suffice for a verdict.
 const WITNESSES_MAX: usize = 4;
 
-/// How long a silent follower may delay `confirm_results` on the leader.
-const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(500);
 const CONFIRM_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 impl Member {
@@ -53,8 +46,10 @@ impl Member {
             let engine = engine.clone();
             async move {
                 if let Some(report) = &statement.report {
+                    // A member that is behind waits briefly for the sender's entries.
+                    let timeout = engine.call_timeouts().round_trip / 2;
                     let has_applied = || engine.applied_index() >= report.applied();
-                    engine.wait_with_timeout(APPLY_TIMEOUT, has_applied).await;
+                    engine.wait_with_timeout(timeout, has_applied).await;
                 }
                 engine.receive_statement(statement);
                 Some(engine.data_statement())
@@ -65,7 +60,8 @@ impl Member {
     /// Returns the other member's applied index, or `None` if it has nothing to compare.
     async fn compare_with(&self, id: NodeId) -> Result<Option<Index>, BoardCallError> {
         let own = self.engine.data_statement();
-        let call = self.board_calls().call_topic::<DataStatement>(id, TOPIC, own, REQUEST_TIMEOUT);
+        let timeout = self.engine.call_timeouts().board_call;
+        let call = self.board_calls().call_topic::<DataStatement>(id, TOPIC, own, timeout);
         let statement = match call.await {
             Err(BoardCallError::Unsupported) => return Ok(None),
             result => result?,
@@ -163,9 +159,10 @@ impl Member {
             let followers = sample(engine.membership().members().filter(is_witness));
             let all = join_all(followers.into_iter().map(|id| self.compare_through(id, index)));
             let first = engine.wait_until(|| engine.comparison().is_confirmed(index));
-            within(FOLLOWER_TIMEOUT, or(returning(all, ()), first)).await;
+            within(engine.call_timeouts().round_trip, or(returning(all, ()), first)).await;
         } else {
-            let result = within(REQUEST_TIMEOUT, self.compare_through(leader, index)).await;
+            let timeout = engine.call_timeouts().board_call;
+            let result = within(timeout, self.compare_through(leader, index)).await;
             result.and_then(Result::ok).ok_or(Error::Timeout)?;
         }
         engine.check_trusted()

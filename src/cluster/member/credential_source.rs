@@ -2,7 +2,6 @@
 //! peer transport has authenticated that board.
 
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use solder_base::types::reserved::{ACCESS_PREFIX, INVITATION_PREFIX};
 use solder_base::types::{Error, KeyRange};
@@ -12,9 +11,6 @@ use super::Member;
 use crate::certificates::Certificates;
 use crate::engine::Engine;
 use crate::threads::store_thread::StoreThread;
-
-/// How long to wait for the log's last entries to be applied. Without a quorum, they never are.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The references are weak, because the engine owns the transport, which owns this.
 struct LocalCredentials {
@@ -47,7 +43,9 @@ async fn read(engine: &Rc<Engine>) -> Result<StoredCredentials, Error> {
     // A damaged store can hide a revocation.
     engine.check_intact()?;
     let last = engine.raft().last().index;
-    engine.wait_with_timeout(APPLY_TIMEOUT, || engine.applied_index() >= last).await;
+    engine
+        .wait_with_timeout(engine.call_timeouts().quorum, || engine.applied_index() >= last)
+        .await;
 
     let read_state = move |thread: &mut StoreThread| {
         let store = thread.store();

@@ -26,9 +26,6 @@ const TOPIC: &str = "links";
 /// Two checks in a row must agree, because a board that returns may connect to a follower first.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A voter that is slower than this would be a poor leader.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A voter that reaches all running voters, and a learner that the leader does not reach.
 #[derive(Clone, Copy, PartialEq)]
 struct Hub {
@@ -72,9 +69,10 @@ impl Member {
             return None;
         }
 
+        let timeout = engine.call_timeouts().board_call;
         let voters = Vec::from_iter(connected.iter().copied().filter(|id| engine.is_voter(*id)));
         for &voter in voters.iter().filter(|id| engine.can_lead(**id)) {
-            let response = self.board_calls().call_topic(voter, TOPIC, (), REQUEST_TIMEOUT).await;
+            let response = self.board_calls().call_topic(voter, TOPIC, (), timeout).await;
             let links: Vec<NodeId> = response.unwrap_or_default();
 
             let reaches_voters = voters.iter().all(|id| *id == voter || links.contains(id));
@@ -91,13 +89,14 @@ impl Member {
 
 /// Has the voter forward a request, because a board that has lost power may still look connected.
 async fn responds_through(engine: &Engine, voter: NodeId, learner: NodeId) -> bool {
+    let timeout = engine.call_timeouts().board_call;
     let request = PeerRequest::BoardCall {
         target: learner,
-        timeout_ms: REQUEST_TIMEOUT.as_millis() as u32,
+        timeout_ms: timeout.as_millis() as u32,
         body: json!({ "topic": TOPIC, "request": null }).to_string(),
     };
 
-    let response = within(REQUEST_TIMEOUT, engine.call_peer_without_timeout(voter, request)).await;
+    let response = within(timeout, engine.call_peer_without_timeout(voter, request)).await;
     matches!(response, Some(PeerResponse::BoardCall(Ok(_))))
 }
 

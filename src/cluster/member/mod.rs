@@ -39,6 +39,8 @@ pub use solder_peer::{CaBackup, PeerMetrics};
 pub use solder_raft_store::replica::BoardCallError;
 pub use solder_raft_store::snapshot::SnapshotScope;
 
+use solder_base::types::CallTimeouts;
+
 use self::absences::Absences;
 pub use self::board_calls::BoardCallHandle;
 use self::board_calls::BoardCallHandler;
@@ -115,6 +117,11 @@ impl Member {
     /// Requests to the API servers of other boards.
     pub fn board_calls(&self) -> BoardCallHandle<'_> {
         BoardCallHandle { member: self }
+    }
+
+    /// How long to wait for other members.
+    pub fn call_timeouts(&self) -> CallTimeouts {
+        self.engine.call_timeouts()
     }
 
     /// Lease requests.

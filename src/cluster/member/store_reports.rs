@@ -6,7 +6,6 @@
 //! ```
 
 use std::future::ready;
-use std::time::Duration;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
@@ -17,9 +16,6 @@ use super::{BoardCallError, Member};
 use crate::engine::StoreLimits;
 
 const TOPIC: &str = "store";
-
-/// A member that connects during a request is asked only afterwards, so this is short.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct StoreReport {
@@ -48,7 +44,7 @@ impl Member {
         &self,
         id: NodeId,
     ) -> Result<StoreReport, BoardCallError> {
-        self.board_calls().call_topic(id, TOPIC, (), REQUEST_TIMEOUT).await
+        self.board_calls().call_topic(id, TOPIC, (), self.engine.call_timeouts().board_call).await
     }
 
     /// Background task that asks each member for its limits when it connects.

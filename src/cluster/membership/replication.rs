@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use solder_base::signal::within;
 use solder_base::types::NodeId;
 use solder_raft_store::raft::ReplicationStatus;
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
@@ -28,7 +29,8 @@ impl MembershipHandle<'_> {
         let leader = self.engine.leader().filter(|id| *id != self.engine.id());
         let Some(leader) = leader else { return self.local_positions() };
 
-        match self.engine.call_peer(leader, PeerRequest::Positions).await {
+        let call = self.engine.call_peer(leader, PeerRequest::Positions);
+        match within(self.engine.call_timeouts().details, call).await.flatten() {
             Some(PeerResponse::Positions(positions)) => self.with_ages(positions),
             _ => Vec::new(),
         }

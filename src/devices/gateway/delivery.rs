@@ -176,12 +176,13 @@ impl Gateway<'_> {
         let board = device.board.clone();
         let revision = self.write_command(outgoing).await?;
 
+        let timeouts = self.cluster().call_timeouts();
         let (mut command, mut step) = match delivery {
-            Delivery::Reserved(_) => RemoteCommand::safe(revision),
+            Delivery::Reserved(_) => RemoteCommand::safe(revision, timeouts),
             Delivery::Claimed if matches!(request.command, Command::Number(_)) => {
-                RemoteCommand::number(revision)
+                RemoteCommand::number(revision, timeouts)
             }
-            _ => RemoteCommand::new(revision, outgoing.confirmation()),
+            _ => RemoteCommand::new(revision, outgoing.confirmation(), timeouts),
         };
         let report_key = KeyRange::single(device.key(&KeyPart::Info));
         let mut reports = self.cluster().watch_after(report_key, revision).ok();
@@ -209,7 +210,8 @@ impl Gateway<'_> {
                     // If this board's revisions were wrong, the withdrawal has succeeded only here.
                     // A repair since then has ended the watch.
                     if reports.is_some() && self.cluster().confirm_results().await.is_ok() {
-                        return Err(OfflineError::Withdrawn { board }.into());
+                        let waited_s = timeouts.claim.as_secs();
+                        return Err(OfflineError::Withdrawn { board, waited_s }.into());
                     }
                     NextStep::ReportUnconfirmed
                 }

@@ -39,9 +39,6 @@ use super::session::{BrokerSession, IncomingMessage, Responder, SessionInput};
 use super::topics::{Topic, TopicPart, Topics};
 use crate::{Subscription, View};
 
-/// How long a session waits for a quorum before it treats this server as cut off.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The topic on which Home Assistant announces that it has started.
 const BIRTH_TOPIC: &str = "homeassistant/status";
 
@@ -116,7 +113,8 @@ impl MqttPublisher {
         loop {
             self.read_retained(&mut session, &claim).await?;
 
-            let is_complete = within(QUORUM_TIMEOUT, quorum(&cluster)).await.is_some();
+            let is_complete =
+                within(cluster.call_timeouts().quorum, quorum(&cluster)).await.is_some();
             self.reconcile(&mut session, is_complete).await?;
             self.repeat_removals(&mut session).await?;
             session.publish(&[online(&topics)]).await?;

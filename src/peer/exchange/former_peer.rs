@@ -28,7 +28,7 @@ pub struct GreetedBoard {
 /// Returns `None` if no board responds at `url`.
 pub(crate) async fn greet(shared: Rc<Shared>, url: Url, former_id: NodeId) -> Option<GreetedBoard> {
     let exchange = exchange_greetings(&shared, &url, former_id);
-    with_timeout(shared.limits.greeting_timeout, exchange).await?.ok()
+    with_timeout(shared.timeouts.get().handshake, exchange).await?.ok()
 }
 
 async fn exchange_greetings(
@@ -37,7 +37,7 @@ async fn exchange_greetings(
     former_id: NodeId,
 ) -> io::Result<GreetedBoard> {
     let addresses = shared.resolver.resolve(url).await?;
-    let connect = || tcp::connect_tcp(&addresses, shared.limits.ack_timeout);
+    let connect = || tcp::connect_tcp(&addresses, shared.timeouts.get().acknowledgement);
 
     let socket = connect().await?;
     let address = socket.get_ref().peer_addr()?.ip();

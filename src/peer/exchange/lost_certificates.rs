@@ -40,7 +40,7 @@ pub(crate) async fn request(
         let urls = peer.urls.borrow().clone();
         for url in urls {
             let request = request_from(&shared, &peer, &url, &identity);
-            let result = with_timeout(shared.limits.greeting_timeout, request).await;
+            let result = with_timeout(shared.timeouts.get().handshake, request).await;
             match result.unwrap_or(Err(DialError::TimedOut)) {
                 Ok(replacement) => return Ok(replacement),
                 Err(error) => errors.push(AttemptError::Connection { url, error }),
@@ -61,7 +61,7 @@ async fn request_from(
     identity: &TlsIdentity,
 ) -> Result<ReplacementCertificates, DialError> {
     let addresses = shared.resolver.resolve(url).await?;
-    let socket = tcp::connect_tcp(&addresses, shared.limits.ack_timeout).await?;
+    let socket = tcp::connect_tcp(&addresses, shared.timeouts.get().acknowledgement).await?;
     let mut stream = shared.connect_unverified(socket).await?;
     if !peer.key_matches(stream.peer_keys()) {
         return Err(DialError::WrongKey);

@@ -59,5 +59,5 @@ async fn request<T>(
         let _ = stream.close().await;
         Ok(response)
     };
-    with_timeout(shared.limits.greeting_timeout, request).await.ok_or(DialError::TimedOut)?
+    with_timeout(shared.timeouts.get().handshake, request).await.ok_or(DialError::TimedOut)?
 }

@@ -42,7 +42,7 @@ pub(crate) async fn connect(
         Ok((stream, greetings))
     };
 
-    within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
+    within(shared.timeouts.get().handshake, handshake).await.ok_or(DialError::TimedOut)?
 }
 
 /// Exchanges greetings with an authenticated peer. Succeeds only if the peer accepts.
@@ -87,7 +87,7 @@ async fn connect_authenticated(
     url: &Url,
     addresses: &[SocketAddr],
 ) -> Result<PeerStream, DialError> {
-    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
+    let socket = connect_tcp(addresses, shared.timeouts.get().acknowledgement).await?;
     let mut stream = match shared.connect(socket, url).await {
         Ok(stream) => stream,
         Err(error) if is_certificate_error(&error) && peer.has_key() => {
@@ -153,7 +153,7 @@ async fn explain_other_ca(
     purpose: Purpose,
     addresses: &[SocketAddr],
 ) -> Option<DialError> {
-    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await.ok()?;
+    let socket = connect_tcp(addresses, shared.timeouts.get().acknowledgement).await.ok()?;
     let mut stream = shared.connect_unverified(socket).await.ok()?;
 
     let ours = shared.greeting(peer.id, purpose, None);

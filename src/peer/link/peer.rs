@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use smol::Task;
 use solder_base::input::Url;
 use solder_base::tls::sha256;
-use solder_base::types::{Bytes, EntryId, NodeId, ProcessStart};
+use solder_base::types::{Bytes, CallTimeouts, EntryId, NodeId, ProcessStart};
 use solder_raft_store::raft::{Envelope, PeerMemory};
 
 use super::PeerMetrics;
@@ -75,6 +75,7 @@ pub(super) struct Liveness {
     pub(super) responded_at: Cell<Option<Instant>>,
     /// When this board sent the first ping after `responded_at`.
     pub(super) awaited_since: Cell<Option<Instant>>,
+    pub(super) timeouts: Cell<CallTimeouts>,
     /// The last failed attempt to connect to each address.
     pub(super) failures: RefCell<Vec<FailedAttempt>>,
 }

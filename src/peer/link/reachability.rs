@@ -6,11 +6,11 @@
 use std::time::{Duration, Instant};
 
 use solder_base::input::Url;
-use solder_base::types::NodeId;
+use solder_base::types::{CallTimeouts, NodeId};
 
 use super::connection::Connection;
 use super::{DialError, Peer};
-use crate::protocol::{PROBE_AFTER, Purpose, RESPONSE_TIMEOUT};
+use crate::protocol::{PROBE_AFTER, Purpose};
 
 const NOT_RESPONDING: &str = "not responding";
 
@@ -45,6 +45,10 @@ pub(super) struct FailedAttempt {
 }
 
 impl Peer {
+    pub(crate) fn set_timeouts(&self, timeouts: CallTimeouts) {
+        self.liveness.timeouts.set(timeouts);
+    }
+
     /// Sends a ping, and starts waiting for any data from the peer.
     pub(crate) fn ping(&self, connection: &Connection) {
         connection.ping();
@@ -74,7 +78,8 @@ impl Peer {
 
     /// Returns the time of the first unanswered ping, if its response is overdue.
     pub(super) fn unresponsive_since(&self) -> Option<Instant> {
-        self.liveness.awaited_since.get().filter(|since| since.elapsed() >= RESPONSE_TIMEOUT)
+        let timeout = self.liveness.timeouts.get().ping;
+        self.liveness.awaited_since.get().filter(|since| since.elapsed() >= timeout)
     }
 
     pub(crate) fn reachability(&self) -> PeerReachability {

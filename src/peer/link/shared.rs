@@ -18,7 +18,7 @@ use smol::{LocalExecutor, Task};
 use solder_base::input::Url;
 use solder_base::logging::RateLimit;
 use solder_base::tls::CertificateFilter;
-use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
+use solder_base::types::{CallTimeouts, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_raft_store::raft::{HistoryReport, PeerMemory};
 
 use super::Resolver;
@@ -35,6 +35,7 @@ pub(crate) struct Shared {
     pub(crate) local: LocalMember,
     pub(crate) raft: RaftStatus,
     pub(crate) limits: Limits,
+    pub(crate) timeouts: Cell<CallTimeouts>,
     pub(crate) executor: Rc<LocalExecutor<'static>>,
     tls: RefCell<Option<Rc<Handshaker>>>,
     pub(crate) incoming: Incoming,
@@ -147,6 +148,7 @@ impl Shared {
             next_connection_id: Cell::new(1),
             warnings: RefCell::new(RateLimit::every(WARN_INTERVAL)),
             reported: Reported::default(),
+            timeouts: Cell::new(limits.timeouts),
             limits,
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use solder_base::signal::within;
+use solder_base::types::CallTimeouts;
 
 /// The configurable limits of the peer transport.
 #[derive(Clone, Debug)]
@@ -23,17 +24,8 @@ pub struct Limits {
     /// The most guests, which are members that this board does not know yet. Membership changes one
     /// member at a time.
     pub guests_max: usize,
-    /// The timeout from connecting until both greetings are exchanged. A TLS handshake takes half a
-    /// second on the smallest boards, and other handshakes may be queued first.
-    pub greeting_timeout: Duration,
-    /// The timeout from a joining board's greeting to the response. It covers one or two Raft
-    /// commits, and possibly an election.
-    pub join_timeout: Duration,
-    /// A connection fails if sent data stays unacknowledged for this long. Links often fail for a
-    /// second or two, and waiting that out is cheaper than a new handshake. But TCP retransmits
-    /// with exponential backoff, so after a longer outage a new connection works sooner than the
-    /// old one.
-    pub ack_timeout: Duration,
+    /// These apply until `Peers::set_timeouts` is called.
+    pub timeouts: CallTimeouts,
     /// The longest pause between two attempts to reach a peer.
     pub redial_max: Duration,
     /// The interval of the single timer that checks all connections and pings the urgent ones.
@@ -48,9 +40,7 @@ impl Default for Limits {
             inbox_bytes_max: 2 << 20,
             pending_max: 32,
             guests_max: 8,
-            greeting_timeout: Duration::from_secs(5),
-            join_timeout: Duration::from_secs(20),
-            ack_timeout: Duration::from_secs(5),
+            timeouts: CallTimeouts::default(),
             redial_max: Duration::from_secs(2),
             tick_interval: Duration::from_secs(10),
         }
@@ -79,10 +69,6 @@ pub(crate) const READ_SHRINK_BYTES: usize = 64 << 10;
 /// A connection that is not needed is closed after this many `Limits::tick_interval` intervals
 /// without a message.
 pub(crate) const IDLE_TICKS: u32 = 3;
-
-/// A connected peer counts as unreachable if it sends nothing for this long after a ping. This is
-/// longer than the second or two for which Wi-Fi links often stall.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A heartbeat or a vote request carries a ping if the peer has been silent for this long. A frozen
 /// peer is then detected before the next regular ping, and a healthy cluster sends nothing extra.

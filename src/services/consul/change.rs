@@ -19,9 +19,6 @@ use crate::{
     singletons_on,
 };
 
-/// The longest wait for a publication. The change has succeeded either way.
-const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(2);
-
 const DRAIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// `id` is the ID of an instance. A drain without a reason ends the drain.
@@ -151,7 +148,7 @@ impl Consul<'_> {
                 error,
                 DrainError::UnknownInstance { .. } | DrainError::NotRegistered { .. }
             );
-            if !is_unpublished || start.elapsed() > PUBLICATION_TIMEOUT {
+            if !is_unpublished || start.elapsed() > self.cluster.call_timeouts().quorum {
                 return Err(error.into());
             }
             Timer::after(DRAIN_RETRY_DELAY).await;
@@ -187,7 +184,8 @@ impl Consul<'_> {
                 self.catalog.changed(service, index).await;
             }
         };
-        within(PUBLICATION_TIMEOUT, waiting).await;
+        // The change has succeeded either way.
+        within(self.cluster.call_timeouts().quorum, waiting).await;
     }
 }
 

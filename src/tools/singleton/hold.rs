@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use futures_lite::future::or;
+use futures_lite::future::{or, zip};
 use sd_notify::NotifyState;
 use smol::LocalExecutor;
 use smol::channel::{self, Sender};
@@ -182,10 +182,10 @@ impl Tasks<'_> {
     /// prove nothing, because a leader that is cut off still reports it.
     async fn renew_once(&self) -> Result<bool, ClientError> {
         let client = &self.singleton.client;
-        if store::get(client, &self.lock.key, 0).await?.is_none() {
-            return Ok(false);
-        }
-        Ok(client.keep_alive(self.lock.lease).once().await?.ttl > 0)
+        // On a slow network, there is no time for one request after the other.
+        let keep_alive = client.keep_alive(self.lock.lease);
+        let (key, renewal) = zip(store::get(client, &self.lock.key, 0), keep_alive.once()).await;
+        Ok(key?.is_some() && renewal?.ttl > 0)
     }
 
     async fn probe_address(&self) -> Result {

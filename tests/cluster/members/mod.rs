@@ -26,5 +26,6 @@ mod require_leader;
 mod rolled_back_storage;
 mod serializable_txns;
 mod service_costs;
+mod slow_links;
 mod timeouts;
 mod upgrade;

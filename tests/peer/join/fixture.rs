@@ -13,6 +13,7 @@ use std::time::Duration;
 use ring::hmac;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use solder_base::secret::Secret;
+use solder_base::types::CallTimeouts;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_peer::{
     Frame, JoinClient, JoinCredentials, JoinError, JoinFrame, JoinHandler, JoinRequest,
@@ -174,9 +175,10 @@ pub(super) async fn join_with(
     request: &JoinRequest,
     timeout: Duration,
 ) -> Result<JoinResponse, JoinError> {
-    let client = JoinClient::new().unwrap();
+    let client =
+        JoinClient::new(CallTimeouts { join: timeout, ..CallTimeouts::default() }).unwrap();
     let connection = client.connect(url).await?;
-    client.join(connection, credentials, request, timeout).await
+    client.join(connection, credentials, request).await
 }
 
 /// Returns the reason in a response that tells the board to retry.

@@ -58,11 +58,10 @@ fn rejects_oversized_frames() {
 
 /// Returns short timeouts, which still leave enough time for a TLS handshake on a busy machine.
 fn short_timeouts() -> Limits {
-    Limits {
-        greeting_timeout: Duration::from_secs(2),
-        join_timeout: Duration::from_secs(4),
-        ..limits()
-    }
+    let mut limits = limits();
+    limits.timeouts.handshake = Duration::from_secs(2);
+    limits.timeouts.join = Duration::from_secs(4);
+    limits
 }
 
 #[test]
@@ -77,7 +76,7 @@ fn disconnects_a_board_that_stalls() {
         let mut without_request = fixture.connect_proven_board().await;
         without_request.assert_closed().await;
 
-        // The member waits for each frame for `greeting_timeout`, so each board is closed after two
+        // The member waits for each frame for `handshake`, so each board is closed after two
         // seconds. The rest is a margin for a busy machine.
         assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
     });

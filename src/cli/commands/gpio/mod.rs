@@ -136,7 +136,8 @@ pub(crate) enum GpioCommand {
     /// limit keeps the output off. A plain command for the level that the rules already want is not
     /// an override.
     ///
-    /// If a board does not respond within 5 seconds, the command is withdrawn. The outcome is
+    /// If a board does not respond within 5 seconds, the command is withdrawn. A long election
+    /// timeout raises that to at most 10 seconds. The outcome is
     /// unknown if the board or the quorum is lost during the command, or after 60 seconds of
     /// waiting for a program or an interlock. A command that was stored while the board was offline
     /// or cut off does not end 'off --for' or 'off --keep' early.

@@ -4,14 +4,9 @@
 //! Such a command needs the feature level `Command::LARGE_LEVEL`. That level raises every member's
 //! memory limits, so only the first large command raises the cluster to it.
 
-use std::time::Duration;
-
 use solder_base::types::{ClusterChange, Command, Error, limits};
 
 use crate::engine::Engine;
-
-/// How long to wait until members that have just started have published their feature levels.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The disk space that is set aside for writes only covers commands of the default size. A large
 /// command needs this multiple of its size: for two WAL segments of up to twice its size, and for
@@ -46,7 +41,7 @@ impl Engine {
         self.read_barrier().await?;
 
         let is_supported = || self.state().common_level() >= Command::LARGE_LEVEL;
-        if !self.wait_with_timeout(LEVEL_TIMEOUT, is_supported).await {
+        if !self.wait_with_timeout(self.call_timeouts().quorum, is_supported).await {
             return Err(Error::LargeRequestUnsupported);
         }
 

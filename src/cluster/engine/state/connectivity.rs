@@ -27,10 +27,6 @@ use super::{EngineState, is_due};
 /// How long test connections are kept open.
 const TEST_DURATION: Duration = Duration::from_secs(30);
 
-/// A peer is reported once it has been unreachable for this long. A connection attempt takes
-/// equally long to time out.
-pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
-
 /// How often voters check their connections. A learner under test checks at every tick, because the
 /// leader is waiting.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -193,7 +189,7 @@ impl EngineState {
 
         let broken: BrokenLinks = links
             .iter()
-            .filter(|link| self.is_reportable(link.id) && is_broken(link))
+            .filter(|link| self.is_reportable(link.id) && self.is_broken(link))
             .take(BROKEN_LINKS_MAX)
             .map(|link| (link.id, truncate_reason(&self.describe_unreachable(link))))
             .collect();
@@ -220,23 +216,24 @@ impl EngineState {
     }
 
     /// In a test that the leader requested, the report waits until each peer is connected or has
-    /// been unreachable for `UNREACHABLE_AFTER`, but no longer than twice that time.
+    /// been unreachable for as long as a handshake may take, but no longer than twice that time.
     fn awaits_test_results(&self, links: &[PeerReachability], now: Instant) -> bool {
         let test = &self.peers.connection_test;
         let Some(started_at) = test.leader_test_started_at() else { return false };
-        if now.saturating_duration_since(started_at) >= 2 * UNREACHABLE_AFTER {
+        if now.saturating_duration_since(started_at) >= 2 * self.call_timeouts().handshake {
             return false;
         }
 
         let is_decided =
-            |link: &PeerReachability| link.disconnected_for.is_none() || is_broken(link);
+            |link: &PeerReachability| link.disconnected_for.is_none() || self.is_broken(link);
         let has_result = |peer| links.iter().any(|link| link.id == peer && is_decided(link));
         test.peers.iter().any(|&peer| self.is_reportable(peer) && !has_result(peer))
     }
-}
 
-fn is_broken(link: &PeerReachability) -> bool {
-    link.tried_for.is_some_and(|tried_for| tried_for >= UNREACHABLE_AFTER)
+    /// A peer is reported once an attempt to connect has had the time to fail.
+    fn is_broken(&self, link: &PeerReachability) -> bool {
+        link.tried_for.is_some_and(|tried_for| tried_for >= self.call_timeouts().handshake)
+    }
 }
 
 pub(super) fn truncate_reason(reason: &str) -> String {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use solder_base::types::NodeId;
 use solder_raft_store::replica::PeerMessage;
 
-use super::connectivity::{BROKEN_LINKS_MAX, BrokenLinks, UNREACHABLE_AFTER, truncate_reason};
+use super::connectivity::{BROKEN_LINKS_MAX, BrokenLinks, truncate_reason};
 use super::{EngineState, is_due};
 
 /// How long a returning member needs to reconnect to the others: one retry delay, plus one attempt
@@ -23,9 +23,9 @@ const RECONNECTED_AFTER: Duration = Duration::from_secs(10);
 /// A report that is not repeated is dropped after this time.
 const REPORT_TTL: Duration = Duration::from_secs(30);
 
-/// A learner that does not respond within this time is promoted untested. Early builds of 0.1.0
-/// never respond.
-const TEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// A learner that does not respond to this many requests is promoted untested. Early builds of
+/// 0.1.0 never respond.
+const TEST_REQUESTS: u32 = 3;
 
 #[derive(Debug)]
 struct LinkReport {
@@ -99,7 +99,7 @@ impl EngineState {
     /// dial but cannot be dialled.
     ///
     /// The request goes out immediately if one of the learners is new, and is otherwise repeated
-    /// every `UNREACHABLE_AFTER`. Learners that are not in the list are no longer under test.
+    /// at intervals. Learners that are not in the list are no longer under test.
     pub(super) fn request_link_tests(&mut self, learners: &[NodeId], now: Instant) {
         let reports = &mut self.peers.link_reports;
         let has_new_learner = learners.iter().any(|id| !reports.under_test.contains_key(id));
@@ -118,7 +118,7 @@ impl EngineState {
 
     /// Asks the voters and the learners under test for reports, unless they were asked recently.
     pub(super) fn send_link_tests(&mut self, now: Instant) {
-        if !is_due(self.peers.link_reports.requested_at, UNREACHABLE_AFTER, now) {
+        if !is_due(self.peers.link_reports.requested_at, self.call_timeouts().handshake, now) {
             return;
         }
         self.peers.link_reports.requested_at = Some(now);
@@ -138,14 +138,15 @@ impl EngineState {
     }
 
     /// Returns whether the learner has reported its test result, or has not responded within
-    /// `TEST_TIMEOUT`.
+    /// `TEST_REQUESTS` intervals.
     pub(super) fn is_test_done(&self, id: NodeId, now: Instant) -> bool {
         let reports = &self.peers.link_reports;
         let Some(&requested_at) = reports.under_test.get(&id) else { return false };
 
         let report = reports.by_member.get(&id);
         let has_reported = report.is_some_and(|report| report.received_at >= requested_at);
-        has_reported || is_due(Some(requested_at), TEST_TIMEOUT, now)
+        let timeout = TEST_REQUESTS * self.call_timeouts().handshake;
+        has_reported || is_due(Some(requested_at), timeout, now)
     }
 
     /// A member's last report, unless it has expired.

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::{ClusterChange, Command, Timeouts};
+use solder_base::types::{CallTimeouts, ClusterChange, Command, Timeouts};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::TIMEOUTS_BELOW_PROFILE;
 
@@ -24,6 +24,10 @@ use crate::engine::replica_options::replica_options;
 const ELECTION_DEFAULT_MS: u32 = 1000;
 
 impl EngineState {
+    pub(crate) fn call_timeouts(&self) -> CallTimeouts {
+        self.options.timing.calls()
+    }
+
     /// This leader's timeouts, if the cluster has none, or if it is the only member and its
     /// timeouts differ.
     pub(super) fn timeouts_to_store(&self) -> Option<Timeouts> {
@@ -99,5 +103,6 @@ impl EngineState {
         self.options.set_timeouts(heartbeat, election);
         self.replica.set_timeouts(&replica_options(&self.options, self.id()));
         self.leases.set_election_timeout(election);
+        self.peers.table_dirty = true;
     }
 }

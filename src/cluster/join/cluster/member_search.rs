@@ -28,8 +28,6 @@ use super::Joining;
 use crate::board::addresses::{is_advertisable, mdns_source_addresses, urls_for_name};
 use crate::board::options::PeerNetwork;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// A search asks every host and name, and takes long on a network that does not answer.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -179,7 +177,7 @@ impl Joining {
                 return;
             }
 
-            match client.fetch(slice::from_ref(&url), QUERY_TIMEOUT).await {
+            match client.fetch(slice::from_ref(&url), self.engine.call_timeouts().query).await {
                 Ok(list) if list.member == me => {}
                 // An operator may have made a new cluster from that voter's data. A peer connection
                 // detects and reports that, but a learner does not connect to voters by itself.

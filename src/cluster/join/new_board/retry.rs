@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::logging::RateLimit;
-use solder_base::types::scaled_timeout;
+use solder_base::types::{CallTimeouts, scaled_timeout};
 use solder_peer::{JoinClient, PeerUrl, TlsIdentity};
 use solder_raft_store::autopilot::span;
 
@@ -48,6 +48,8 @@ pub struct JoinOptions<'a> {
     pub hardware: &'a Hardware,
     /// The directory that holds the board's keys.
     pub key_dir: &'a Path,
+    /// From this board's own settings, because it does not know the cluster's yet.
+    pub timeouts: CallTimeouts,
     /// Called after each failed attempt with a description of what the board is waiting for.
     pub on_wait: &'a dyn Fn(&str),
 }
@@ -144,7 +146,7 @@ impl<'a> JoinState<'a> {
         };
 
         let started_at = Instant::now();
-        let client = JoinClient::new()?;
+        let client = JoinClient::new(options.timeouts)?;
         Ok(JoinState { options, service, client, origin, callers, started_at })
     }
 

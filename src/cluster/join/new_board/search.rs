@@ -33,10 +33,6 @@ use crate::board::addresses::{is_advertisable, primary_address};
 use crate::board::options::Bootstrap;
 use crate::join::{JoinOptions, JoinOutcome};
 
-/// Timeout for a member's response. The member waits for a Raft commit, and possibly for boards
-/// that asked earlier.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// Delay before the next candidate is tried in parallel. It is longer than a successful connect
 /// takes.
 const STAGGER: Duration = Duration::from_millis(250);
@@ -255,7 +251,7 @@ impl Search<'_> {
             return Ok(None);
         };
 
-        match self.client.join(connection, &self.credentials, &request, RESPONSE_TIMEOUT).await {
+        match self.client.join(connection, &self.credentials, &request).await {
             Ok(JoinResponse::Welcome { cluster, member, name, ca, certificate, member_list }) => {
                 // From here on this board is a member.
                 self.identity.install_certificates(&ca, &certificate)?;

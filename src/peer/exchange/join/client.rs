@@ -15,6 +15,7 @@ use futures_lite::future;
 use futures_lite::io::AsyncWriteExt;
 use solder_base::input::Url;
 use solder_base::tls::sha256;
+use solder_base::types::CallTimeouts;
 
 use super::error::Cause;
 use super::{JoinCredentials, JoinError};
@@ -29,12 +30,6 @@ use crate::protocol::{
 use crate::tls::handshake::HandshakeThread;
 use crate::tls::{PeerStream, PeerTlsError, verifier};
 
-/// The connect timeout, excluding name resolution.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The timeout for the TLS handshake, including verification of the member's certificate.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// One closed connection proves nothing, because the member may be stopping or overloaded.
 const VERSION_PROBES: usize = 2;
 
@@ -47,6 +42,7 @@ pub struct JoinClient {
     resolver: Resolver,
     /// Guessed names have their own threads, so that they cannot delay a name that is known.
     guess_resolver: Resolver,
+    timeouts: CallTimeouts,
 }
 
 /// A connection on which nothing was sent yet.
@@ -65,20 +61,25 @@ impl JoinConnection {
 
 impl JoinClient {
     /// Fails if the handshake thread cannot be started.
-    pub fn new() -> Result<JoinClient, PeerTlsError> {
+    pub fn new(timeouts: CallTimeouts) -> Result<JoinClient, PeerTlsError> {
         // The argument is the thread's background task, which this client does not need.
         let thread = HandshakeThread::start(future::pending())?;
-        Ok(JoinClient { thread, resolver: Resolver::new(), guess_resolver: Resolver::new() })
+        Ok(JoinClient {
+            thread,
+            resolver: Resolver::new(),
+            guess_resolver: Resolver::new(),
+            timeouts,
+        })
     }
 
     /// Opens a TCP connection. This can take a few seconds, or longer if name resolution is slow.
     pub async fn connect(&self, url: &Url) -> Result<JoinConnection, JoinError> {
-        JoinClient::connect_with(&self.resolver, url).await
+        self.connect_with(&self.resolver, url).await
     }
 
     /// Like `connect`, for a URL whose host may not exist.
     pub async fn connect_to_guess(&self, url: &Url) -> Result<JoinConnection, JoinError> {
-        JoinClient::connect_with(&self.guess_resolver, url).await
+        self.connect_with(&self.guess_resolver, url).await
     }
 
     /// Returns whether the URL's host is still being looked up. If the caller stops waiting, the
@@ -87,16 +88,19 @@ impl JoinClient {
         self.resolver.is_resolving(url) || self.guess_resolver.is_resolving(url)
     }
 
-    async fn connect_with(resolver: &Resolver, url: &Url) -> Result<JoinConnection, JoinError> {
+    async fn connect_with(
+        &self,
+        resolver: &Resolver,
+        url: &Url,
+    ) -> Result<JoinConnection, JoinError> {
         if !url.is_tls {
             return Err(JoinError { url: url.clone(), cause: Cause::NeedsHttps });
         }
 
         let unreachable = |error| JoinError { url: url.clone(), cause: Cause::Connect(error) };
         let addresses = resolver.resolve(url).await.map_err(unreachable)?;
-        // Here `HANDSHAKE_TIMEOUT` limits how long sent data may stay unacknowledged.
-        let connecting = tcp::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
-        let socket = connect_within(CONNECT_TIMEOUT, connecting).await.map_err(unreachable)?;
+        let connecting = tcp::connect_tcp(&addresses, self.timeouts.acknowledgement);
+        let socket = connect_within(self.timeouts.query, connecting).await.map_err(unreachable)?;
         Ok(JoinConnection { url: url.clone(), socket })
     }
 
@@ -115,15 +119,14 @@ impl JoinClient {
         result.unwrap_or(Err(Cause::NoResponse(timeout))).map_err(|cause| JoinError { url, cause })
     }
 
-    /// Sends one join request. The member may take up to `Limits::join_timeout`, so `timeout`
-    /// should be at least that.
+    /// Sends one join request.
     pub async fn join(
         &self,
         connection: JoinConnection,
         credentials: &JoinCredentials,
         request: &JoinRequest,
-        timeout: Duration,
     ) -> Result<JoinResponse, JoinError> {
+        let timeout = self.timeouts.join;
         let JoinConnection { url, socket } = connection;
         let attempt = JoinAttempt { url: &url, credentials };
 
@@ -215,7 +218,7 @@ impl JoinAttempt<'_> {
     /// with a refusal, whereas 0.3 closes the connection.
     async fn runs_0_3(&self, client: &JoinClient, address: SocketAddr) -> Result<bool, Cause> {
         for _ in 0..VERSION_PROBES {
-            let socket = tcp::connect_tcp(&[address], HANDSHAKE_TIMEOUT).await?;
+            let socket = tcp::connect_tcp(&[address], client.timeouts.acknowledgement).await?;
             let mut stream = self.handshake(client, socket).await?;
             write_greeting(&mut stream, &Greeting::anonymous(Purpose::Credentials, 0)).await?;
 
@@ -237,7 +240,7 @@ impl JoinAttempt<'_> {
         let config = verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone());
         let handshake = client.thread.connect(socket, Arc::new(config));
 
-        match connect_within(HANDSHAKE_TIMEOUT, handshake).await {
+        match connect_within(client.timeouts.handshake, handshake).await {
             Ok(stream) => Ok(stream),
             Err(error) if verifier::is_certificate_error(&error) => Err(Cause::WrongCa),
             Err(error) => Err(Cause::Io(error)),

@@ -24,7 +24,7 @@ use crate::protocol::{
 };
 use crate::tls::{PeerStream, stream};
 
-/// The share of `Limits::join_timeout` that admitting a board may take. The remaining time is for
+/// The share of `CallTimeouts::join` that admitting a board may take. The remaining time is for
 /// sending the response.
 const ADMIT_TIMEOUT_SHARE: f32 = 0.8;
 
@@ -110,7 +110,7 @@ impl JoinSession<'_> {
             with_timeout(BYE_TIMEOUT, stream::close_and_drain(stream)).await;
             result
         };
-        let result = with_timeout(self.shared.limits.join_timeout, session).await;
+        let result = with_timeout(self.shared.timeouts.get().join, session).await;
 
         if let Err(error) = result.unwrap_or(Err(JoinFailure::TimedOut)) {
             self.shared.incoming.metrics.borrow_mut().refused += 1;
@@ -185,7 +185,7 @@ impl JoinSession<'_> {
 
         let handler =
             self.shared.incoming.join_handler.borrow().clone().ok_or(ProofError::NoHandler)?;
-        let verifier = with_timeout(self.shared.limits.greeting_timeout, handler.verifier(token))
+        let verifier = with_timeout(self.shared.timeouts.get().handshake, handler.verifier(token))
             .await
             .ok_or(ProofError::LookupTimedOut)?
             .map_err(ProofError::Token)?;
@@ -208,7 +208,7 @@ impl JoinSession<'_> {
         request: JoinRequest,
     ) -> JoinResponse {
         let name = request.name.clone();
-        let timeout = self.shared.limits.join_timeout.mul_f32(ADMIT_TIMEOUT_SHARE);
+        let timeout = self.shared.timeouts.get().join.mul_f32(ADMIT_TIMEOUT_SHARE);
         let response = match with_timeout(timeout, handler.admit(token, request)).await {
             Some(response) => response,
             None => JoinResponse::Later {
@@ -234,7 +234,7 @@ impl JoinSession<'_> {
     }
 
     async fn receive(&self, stream: &mut PeerStream) -> Result<JoinFrame, JoinFailure> {
-        let timeout = self.shared.limits.greeting_timeout;
+        let timeout = self.shared.timeouts.get().handshake;
         match with_timeout(timeout, read_frame(stream, JOIN_BYTES_MAX)).await {
             Some(Ok(Frame::Join(frame))) => Ok(*frame),
             Some(Ok(_)) => Err(JoinFailure::NotJoinMessage),

@@ -8,9 +8,8 @@
 //! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
 //! and so on.
 
-use std::time::Duration;
-
 use async_io::block_on;
+use solder_base::types::CallTimeouts;
 use solder_base::types::{Bytes, Command, MemberRow, NodeId};
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
@@ -50,9 +49,9 @@ fn send(lan: &LanFixture, url: &str, request: &JoinRequest) -> JoinResponse {
     let credentials = JoinCredentials { token, secret, ca_fingerprint: Some(pin) };
 
     lan.net().run_inside(1, || {
-        let client = JoinClient::new().unwrap();
+        let client = JoinClient::new(CallTimeouts::default()).unwrap();
         let connection = block_on(client.connect(&hosts[0])).unwrap();
-        block_on(client.join(connection, &credentials, request, Duration::from_secs(20))).unwrap()
+        block_on(client.join(connection, &credentials, request)).unwrap()
     })
 }
 

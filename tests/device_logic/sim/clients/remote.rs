@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
+use solder_base::types::{CallTimeouts, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_device_logic::txn::{delete, if_unchanged, put};
 use solder_device_logic::{Failure, KeyPart, Level, Outcome, Report};
@@ -69,9 +69,9 @@ impl World {
     fn await_outcome(&mut self, id: CommandId, revision: Revision, uses_reserve: bool) {
         // A command that used the reserve has no lease, and has its own variant of the protocol.
         let (state, first_step) = if uses_reserve {
-            RemoteCommand::safe(revision)
+            RemoteCommand::safe(revision, CallTimeouts::default())
         } else {
-            RemoteCommand::new(revision, Confirmation::Answer)
+            RemoteCommand::new(revision, Confirmation::Answer, CallTimeouts::default())
         };
         let client_board = self.commands[id].client_board;
         let epoch = self.boards[client_board].epoch;

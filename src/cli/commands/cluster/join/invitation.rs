@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use solder_backup::data_dir;
 use solder_base::signal::join_all;
+use solder_base::types::CallTimeouts;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
 
@@ -17,7 +18,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// server decides all other cases, because it can wait for the cluster and search for it.
 pub(super) fn check(url: &JoinUrl) -> CliResult {
     let Discovery::Members { hosts, .. } = &url.discovery else { return Ok(()) };
-    let client = JoinClient::new().map_err(CliError::other)?;
+    let client = JoinClient::new(CallTimeouts::default()).map_err(CliError::other)?;
     let credentials = JoinCredentials {
         token: url.token.clone(),
         secret: url.secret,
