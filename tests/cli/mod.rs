@@ -49,6 +49,7 @@ mod render;
 mod salvage;
 mod secrets;
 mod service_config;
+mod service_environment;
 mod services;
 mod settings;
 mod signals;

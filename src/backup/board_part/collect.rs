@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::input;
 use solder_base::system::host_name;
-use solder_command::systemd::settings::ENVIRONMENT_FILE;
+use solder_command::systemd::Unit;
 use solder_command::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind, is_writable_by};
@@ -149,9 +148,12 @@ impl Collector<'_> {
 
     /// Adds the settings of the units, and returns the units that are enabled.
     fn add_units(&mut self) -> io::Result<Vec<String>> {
-        self.add_assignments(Path::new(ENVIRONMENT_FILE));
+        let service = Unit::find().unwrap_or_default();
+        for file in service.environment_files().map_err(io::Error::other)? {
+            self.add_assignments(&file, references::of_environment_file);
+        }
         for file in units::drop_ins()? {
-            self.add_assignments(&file);
+            self.add_assignments(&file, references::of_assignments);
         }
         for file in units::overrides()? {
             self.omit(&file, "a unit file that is not from Solder's package");
@@ -169,7 +171,7 @@ impl Collector<'_> {
     fn add_config_dir(&mut self) -> io::Result<()> {
         let dir = &self.board.config_dir;
         for file in list(&dir.join(SINGLETON_DIR))? {
-            self.add_assignments(&file);
+            self.add_assignments(&file, references::of_assignments);
         }
         for jobs in JOB_DIRS {
             self.add_tree(&dir.join(jobs))?;
@@ -219,15 +221,13 @@ impl Collector<'_> {
     }
 
     /// Adds a file with one `KEY=VALUE` on each line.
-    fn add_assignments(&mut self, path: &Path) {
+    fn add_assignments(&mut self, path: &Path, find_files: fn(&[u8]) -> Vec<PathBuf>) {
         let Some(real) = self.add(path).filter(|real| real.is_file()) else { return };
         let content = self.entries[&real].content.clone();
         self.set_settings(&real, &content);
 
-        if self.is_trusted(&real)
-            && let Ok(text) = input::decode_text(&content)
-        {
-            self.referenced.extend(references::of_assignments(&text));
+        if self.is_trusted(&real) {
+            self.referenced.extend(find_files(&content));
         }
     }
 

@@ -139,8 +139,8 @@ impl<'a> Installation<'a> {
 
     fn missing_backup_dir(&self) -> Option<PathBuf> {
         let has_timer = self.plan.part.units.iter().any(|unit| unit == BACKUP_TIMER);
-        let settings = fs::read_to_string(self.plan.board.config_dir.join("backup")).ok()?;
-        missing_backup_dir(&settings).filter(|_| has_timer).map(Path::to_owned)
+        let settings = fs::read(self.plan.board.config_dir.join("backup")).ok()?;
+        missing_backup_dir(&settings).filter(|_| has_timer)
     }
 
     /// Brings the previous files and units back.

@@ -4,13 +4,15 @@
 //! `solder join`. `replace` and `force-new-cluster` would act a second time.
 
 use solder_base::input;
+use solder_command::systemd::environment;
 
 const KEYS: [&str; 3] = ["discovery", "replace", "force-new-cluster"];
 
 /// Removes these settings from a config file, an environment file or a unit's drop-in. Any other
 /// file stays the same, byte for byte.
 pub(super) fn strip(file: &[u8]) -> Vec<u8> {
-    let Ok(text) = input::decode_text(file) else { return file.to_vec() };
+    let file = strip_environment_file(file);
+    let Ok(text) = input::decode_text(&file) else { return file };
 
     let mut stripped = String::new();
     let mut is_top_level = true;
@@ -22,7 +24,19 @@ pub(super) fn strip(file: &[u8]) -> Vec<u8> {
             None => stripped += line,
         }
     }
-    if stripped == text { file.to_vec() } else { stripped.into_bytes() }
+    if stripped == text { file } else { stripped.into_bytes() }
+}
+
+/// A variable can span several lines, and the comments around it need not be UTF-8.
+fn strip_environment_file(file: &[u8]) -> Vec<u8> {
+    let mut stripped = file.to_vec();
+    for variable in environment::assignments(file).into_iter().rev() {
+        let line = [variable.name, variable.value].join(&b'=');
+        if line.starts_with(b"SOLDER_") && strip_line(&String::from_utf8_lossy(&line)).is_empty() {
+            stripped.drain(variable.span);
+        }
+    }
+    stripped
 }
 
 fn strip_line(line: &str) -> &str {
@@ -60,6 +74,7 @@ mod tests {
         for (file, expected) in [
             ("a = 1\nDiscovery = 'https://x#y'\nreplace: hall\n", "a = 1\n"),
             ("SOLDER_DISCOVERY=https://x\nSOLDER_FORCE_NEW_CLUSTER=1\nB=2", "B=2"),
+            ("SOLDER_DISCOVERY='\nhttps://x'\nSOLDER_REPLACE=\\\nhall\nB=2", "B=2"),
             ("discovery = 'mdns:///x'\n", "discovery = \"mdns\"\n"),
             ("[Service]\nEnvironment=A=1 SOLDER_REPLACE=x\n", "[Service]\nEnvironment=\"A=1\"\n"),
         ] {

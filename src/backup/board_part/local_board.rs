@@ -10,7 +10,7 @@ use solder_cluster::board::record::BoardName;
 use solder_command::systemd::Unit;
 use solder_command::systemd::config_copy::ConfigCopy;
 use solder_command::{CliError, CliResult, ErrorCode};
-use solder_config::{Flags, Item, Settings, Sources};
+use solder_config::{Item, Settings, Sources};
 use solder_peer::TlsIdentity;
 use solder_services::saved_instance_ids;
 
@@ -39,7 +39,7 @@ impl LocalBoard {
         }
 
         let (sources, config_error) = match unit.settings().map_err(CliError::from) {
-            Ok(_) => (unit.sources(&Flags::default())?, None),
+            Ok(_) => (unit.sources()?, None),
             Err(error) => match ConfigCopy::previous() {
                 Some(copy) => (copy.sources, Some(error)),
                 None => return Err(error),

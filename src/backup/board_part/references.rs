@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use solder_base::input;
+use solder_command::systemd::environment;
 
 /// The `PATH` of a systemd service.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
@@ -29,14 +30,20 @@ pub(super) fn of_setting(key: &str, value: &str) -> Vec<PathBuf> {
         let pieces = input::unquote(value).trim_start_matches('-').split([',', '=']);
         pieces.map(PathBuf::from).filter(|path| is_absolute_file(path)).collect()
     } else if key == "environment" {
-        of_assignments(&shlex::split(value).unwrap_or_default().join("\n"))
+        of_assignments(shlex::split(value).unwrap_or_default().join("\n").as_bytes())
     } else {
         Vec::new()
     }
 }
 
-/// The files of a text with one `KEY=VALUE` on each line.
-pub(super) fn of_assignments(text: &str) -> Vec<PathBuf> {
+pub(super) fn of_environment_file(file: &[u8]) -> Vec<PathBuf> {
+    let variables = environment::parse_file(file).unwrap_or_default();
+    variables.iter().flat_map(|(name, value)| of_setting(name, value)).collect()
+}
+
+/// The files of a drop-in or of a singleton's settings, which have one `KEY=VALUE` on each line.
+pub(super) fn of_assignments(file: &[u8]) -> Vec<PathBuf> {
+    let text = input::decode_text(file).unwrap_or_default();
     let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
     let settings = lines.filter_map(|line| line.split_once('='));
     settings.flat_map(|(key, value)| of_setting(key, value)).collect()

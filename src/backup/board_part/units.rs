@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::input;
 use solder_base::system::if_exists;
-use solder_command::systemd::systemctl;
+use solder_command::systemd::{environment, systemctl};
 use solder_services::{SINGLETON_DROP_IN, UNITS_DIR};
 
 pub(super) const BACKUP_TIMER: &str = "solder-backup.timer";
@@ -53,11 +52,8 @@ pub(super) fn singleton_target(unit: &str) -> Option<PathBuf> {
 }
 
 /// Returns the directory that the backup timer's `settings` name, if the operator must create it.
-pub(super) fn missing_backup_dir(settings: &str) -> Option<&Path> {
-    let mut assignments = settings.lines().filter_map(|line| line.split_once('='));
-    let (_, value) = assignments.rfind(|(key, _)| key.trim() == "DIRECTORY")?;
-
-    let dir = Path::new(input::unquote(value));
+pub(super) fn missing_backup_dir(settings: &[u8]) -> Option<PathBuf> {
+    let dir = PathBuf::from(environment::parse_file(settings)?.remove("DIRECTORY")?);
     (dir != Path::new(DEFAULT_BACKUP_DIR) && !dir.is_dir()).then_some(dir)
 }
 
@@ -89,10 +85,10 @@ mod tests {
     #[test]
     fn finds_a_missing_backup_directory() {
         let settings = "DIRECTORY=/\nDIRECTORY = \"/none/usb\"\nKEEP=7";
-        assert_eq!(missing_backup_dir(settings), Some(Path::new("/none/usb")));
+        assert_eq!(missing_backup_dir(settings.as_bytes()), Some(PathBuf::from("/none/usb")));
 
         for settings in ["", "#DIRECTORY=/none", "DIRECTORY=/", "DIRECTORY=/var/backups/solder/"] {
-            assert_eq!(missing_backup_dir(settings), None, "{settings}");
+            assert_eq!(missing_backup_dir(settings.as_bytes()), None, "{settings}");
         }
     }
 }

@@ -26,7 +26,12 @@ pub fn flags() -> Option<Flags> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
 
-    let flags = parse(&property, &environment)?;
+    flags_in(&property, &environment)
+}
+
+/// Like `flags`, given the unit's property and environment.
+pub(super) fn flags_in(property: &str, environment: &BTreeMap<String, String>) -> Option<Flags> {
+    let flags = parse(property, environment)?;
     Some(Flags::from_pairs(flags.into_iter().map(|(name, value)| (name, Some(value)))))
 }
 

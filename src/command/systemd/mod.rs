@@ -4,6 +4,7 @@
 pub mod config_copy;
 pub mod config_edit;
 mod deadline;
+pub mod environment;
 pub mod exec_start;
 pub mod next_start;
 mod own_unit;
@@ -33,7 +34,7 @@ const UNIT: &str = "solder.service";
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,\
                           User,Group,SupplementaryGroups,Environment,ConfigurationDirectory,\
-                          StateDirectory,StatusErrno";
+                          StateDirectory,StatusErrno,EnvironmentFiles,UnsetEnvironment,ExecStart";
 
 #[derive(Debug, thiserror::Error)]
 pub enum SystemctlError {
@@ -49,6 +50,7 @@ pub enum SystemctlError {
 }
 
 /// The properties of `solder.service` at the time of `find`.
+#[derive(Default)]
 pub struct Unit {
     properties: BTreeMap<String, String>,
     /// The service is active, starting or reloading.
@@ -207,9 +209,17 @@ fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> U
 }
 
 fn show_properties() -> Result<BTreeMap<String, String>, SystemctlError> {
-    let properties = systemctl(&["show", PROPERTIES, UNIT])?;
-    let pairs = properties.lines().filter_map(|line| line.split_once('='));
-    Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
+    let shown = systemctl(&["show", PROPERTIES, UNIT])?;
+
+    let mut properties = BTreeMap::<String, String>::new();
+    for (key, value) in shown.lines().filter_map(|line| line.split_once('=')) {
+        match properties.get_mut(key) {
+            // Each file has its own line.
+            Some(files) if key == "EnvironmentFiles" => files.extend(["\n", value]),
+            _ => _ = properties.insert(key.into(), value.into()),
+        }
+    }
+    Ok(properties)
 }
 
 pub fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {

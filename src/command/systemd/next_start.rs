@@ -2,17 +2,16 @@
 
 use solder_config::{Flags, Sources};
 
-use super::exec_start;
 use super::settings::config_context;
 use crate::CliResult;
 
 /// Reads the config files with the unit's flags and environment, but does not parse them.
 pub fn sources() -> CliResult<Sources> {
-    let mut host = config_context(&Flags::default())?;
+    let (flags, mut host) = config_context(Flags::default())?;
 
     // In a chroot, no systemd describes the unit.
     let directory = host.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
     directory.or_insert_with(|| "/etc/solder".to_owned());
 
-    Ok(Sources::read(&exec_start::flags().unwrap_or_default(), &host, None)?)
+    Ok(Sources::read(&flags, &host, None)?)
 }

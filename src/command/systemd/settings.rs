@@ -1,20 +1,18 @@
 //! Loads the settings as the systemd service would, and finds the user and group that it runs as.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::input::{self, TextError};
 use solder_base::system::Owner;
-use solder_base::system::if_exists;
 use solder_cluster::board::is_in_use;
 use solder_config::{ConfigError, Flags, HostInfo, Settings, Sources};
 
-use super::Unit;
 use super::config_copy::ConfigCopy;
+use super::environment::{self, Variables};
 use super::service_user::Credentials;
+use super::{Unit, exec_start};
 
-/// The unit's `EnvironmentFile=`.
+/// The `EnvironmentFile=` of the package's unit.
 pub const ENVIRONMENT_FILE: &str = "/etc/default/solder";
 
 const PASSWD_FILE: &str = "/etc/passwd";
@@ -30,23 +28,21 @@ const GROUP_MEMBERS_FIELD: usize = 3;
 pub enum SettingsError {
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("cannot read {ENVIRONMENT_FILE}: {0}. Run this command with sudo")]
-    ReadEnvironment(io::Error),
-    #[error("{ENVIRONMENT_FILE}: {0}")]
-    DecodeEnvironment(TextError),
+    #[error("cannot read {}: {source}. Run this command with sudo", path.display())]
+    ReadEnvironment { path: PathBuf, source: io::Error },
     #[error("cannot find the user that the service runs as")]
     NoUser,
 }
 
-/// Returns the environment to resolve settings in. This is the service's environment if there is a
-/// service, unless flags or variables describe another server that is started by hand.
-pub fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
+/// Returns the flags and the environment to resolve settings with. They are the service's if there
+/// is a service, unless flags or variables describe another server that is started by hand.
+pub fn config_context(flags: Flags) -> Result<(Flags, HostInfo), SettingsError> {
     let current = HostInfo::detect()?;
     match Unit::find() {
-        Some(unit) if !solder_config::has_explicit_settings(flags, &current) => {
+        Some(unit) if !solder_config::has_explicit_settings(&flags, &current) => {
             unit.config_context()
         }
-        _ => Ok(current),
+        _ => Ok((flags, current)),
     }
 }
 
@@ -64,8 +60,8 @@ pub fn data_dir() -> Result<PathBuf, SettingsError> {
         return Ok(running.data_dir);
     }
 
-    let settings = solder_config::resolve(&flags, &config_context(&flags)?)?;
-    Ok(settings.data_dir)
+    let (flags, host) = config_context(flags)?;
+    Ok(solder_config::resolve(&flags, &host)?.data_dir)
 }
 
 impl Unit {
@@ -80,33 +76,63 @@ impl Unit {
 
     /// Loads the service's settings.
     pub fn settings(&self) -> Result<Settings, SettingsError> {
-        Ok(solder_config::resolve(&Flags::default(), &self.config_context()?)?)
+        let (flags, host) = self.config_context()?;
+        Ok(solder_config::resolve(&flags, &host)?)
     }
 
-    /// Reads the config files in the service's environment.
-    pub fn sources(&self, flags: &Flags) -> Result<Sources, SettingsError> {
-        Ok(Sources::read(flags, &self.config_context()?, None)?)
+    /// Reads the config files with the service's flags and environment.
+    pub fn sources(&self) -> Result<Sources, SettingsError> {
+        let (flags, host) = self.config_context()?;
+        Ok(Sources::read(&flags, &host, None)?)
     }
 
-    /// Rebuilds the service's environment. Later sources win: `Environment=`, the environment file,
-    /// then the variables for directories and `HOME`.
-    fn config_context(&self) -> Result<HostInfo, SettingsError> {
-        let mut environment = parse_environment(self.property("Environment"));
-        let env_file =
-            if_exists(fs::read(ENVIRONMENT_FILE)).map_err(SettingsError::ReadEnvironment)?;
-        environment.extend(parse_env_file(&env_file.unwrap_or_default())?);
+    /// The flags and the environment that the service would start with.
+    pub fn config_context(&self) -> Result<(Flags, HostInfo), SettingsError> {
+        let environment = self.environment()?;
+        let flags = exec_start::flags_in(self.property("ExecStart"), &environment);
+        let host = HostInfo { environment, current_dir: "/".into(), ..HostInfo::detect()? };
+        Ok((flags.unwrap_or_default(), host))
+    }
 
-        let mut set =
-            |name: &str, path: PathBuf| environment.insert(name.into(), path.display().to_string());
-        set("CONFIGURATION_DIRECTORY", self.config_dir());
-        set("STATE_DIRECTORY", self.state_dir());
-
+    /// Later sources win: systemd's own variables, `Environment=`, then the files.
+    fn environment(&self) -> Result<Variables, SettingsError> {
         let users = fs::read_to_string(PASSWD_FILE).unwrap_or_default();
         let home = lookup_field(&users, self.property("User"), PASSWD_HOME_FIELD);
-        set("HOME", home.unwrap_or_else(|| "/".to_owned()).into());
+        let mut variables = Variables::from([
+            ("HOME".into(), home.unwrap_or_else(|| "/".into())),
+            ("CONFIGURATION_DIRECTORY".into(), self.config_dir().display().to_string()),
+            ("STATE_DIRECTORY".into(), self.state_dir().display().to_string()),
+        ]);
 
-        let current = HostInfo::detect()?;
-        Ok(HostInfo { environment, current_dir: "/".into(), ..current })
+        for word in environment::split_shown(self.property("Environment")) {
+            variables.extend(word.split_once('=').map(|(name, value)| (name.into(), value.into())));
+        }
+        for path in self.environment_files()? {
+            let file = optional(&path, fs::read(&path))?;
+            variables.extend(environment::parse_file(&file).unwrap_or_default());
+        }
+
+        let unset = environment::split_shown(self.property("UnsetEnvironment"));
+        variables.retain(|name, value| {
+            !unset.contains(name) && !unset.contains(&format!("{name}={value}"))
+        });
+        Ok(variables)
+    }
+
+    /// The files of the unit's `EnvironmentFile=` lines, which need not exist.
+    pub fn environment_files(&self) -> Result<Vec<PathBuf>, SettingsError> {
+        // In a chroot, no systemd describes the unit.
+        if !self.properties.contains_key("Environment") {
+            return Ok(vec![ENVIRONMENT_FILE.into()]);
+        }
+
+        let mut files = Vec::new();
+        for line in self.property("EnvironmentFiles").lines() {
+            let (pattern, _) = line.rsplit_once(" (ignore_errors=").unwrap_or((line, ""));
+            let pattern = Path::new(pattern);
+            files.extend(optional(pattern, environment::expand(pattern))?);
+        }
+        Ok(files)
     }
 
     /// The UID and GID of the service. They come from the data directory if the service has created
@@ -180,6 +206,16 @@ impl Accounts {
     }
 }
 
+/// systemd skips an optional file that it cannot read. But it may read what this user may not.
+fn optional<T: Default>(path: &Path, read: io::Result<T>) -> Result<T, SettingsError> {
+    match read {
+        Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
+            Err(SettingsError::ReadEnvironment { path: path.to_owned(), source })
+        }
+        read => Ok(read.unwrap_or_default()),
+    }
+}
+
 /// Returns the directory in `variable`, which systemd sets for a service's processes. Otherwise
 /// returns the unit's directory under `base`.
 fn directory(variable: &str, base: &str, configured: &str) -> PathBuf {
@@ -215,37 +251,6 @@ fn lookup_field(database: &str, name: &str, field: usize) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// Parses a file of variables as systemd's `EnvironmentFile=` does.
-fn parse_env_file(file: &[u8]) -> Result<BTreeMap<String, String>, SettingsError> {
-    let text = input::decode_text(file).map_err(SettingsError::DecodeEnvironment)?;
-
-    let mut variables = BTreeMap::new();
-    for line in text.lines().map(str::trim) {
-        let is_comment = line.starts_with(['#', ';']);
-        if !is_comment && let Some((name, value)) = line.split_once('=') {
-            variables.insert(name.trim().to_owned(), input::unquote(value).to_owned());
-        }
-    }
-    Ok(variables)
-}
-
-/// Parses variables as `systemctl show` prints them: `A=b "C=d e"`.
-fn parse_environment(shown: &str) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
-    let mut rest = shown.trim();
-    while !rest.is_empty() {
-        let (word, after) = match rest.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
-            None => rest.split_once(' ').unwrap_or((rest, "")),
-        };
-        if let Some((name, value)) = word.split_once('=') {
-            found.insert(name.to_owned(), value.to_owned());
-        }
-        rest = after.trim_start();
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -264,19 +269,5 @@ mod tests {
         let users = "solder:x:997:998:Solder key-value store:/var/lib/solder:/usr/sbin/nologin\n";
         assert_eq!(lookup_field(users, "solder", 5).as_deref(), Some("/var/lib/solder"));
         assert_eq!(lookup_field(users, "solder", 3).as_deref(), Some("998"));
-    }
-
-    #[test]
-    fn variables_as_systemctl_shows_them() {
-        let found = parse_environment(
-            "SOLDER_COMMAND_SOCKET=/run/solder-command \"SOLDER_NAME=the hall\" A=",
-        );
-        let expected = [
-            ("SOLDER_COMMAND_SOCKET", "/run/solder-command"),
-            ("SOLDER_NAME", "the hall"),
-            ("A", ""),
-        ];
-        assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
-        assert!(parse_environment("").is_empty());
     }
 }

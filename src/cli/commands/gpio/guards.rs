@@ -43,6 +43,6 @@ fn load_settings(flags: &Flags) -> CliResult<ProgramSettings> {
 
     // The service's environment names the data directory. This runs outside the service, so
     // rebuild that environment from the unit.
-    let host = config_context(flags)?;
-    Ok(Sources::read(flags, &host, None)?.program_settings()?)
+    let (flags, host) = config_context(flags.clone())?;
+    Ok(Sources::read(&flags, &host, None)?.program_settings()?)
 }

@@ -18,6 +18,9 @@ pub(crate) struct CheckConfigArgs {
     /// solder.toml and the other files there [default: the systemd service's files].
     #[arg(conflicts_with = "config-file")]
     file: Option<String>,
+    /// Use the service's environment even with flags. The package's scripts do this.
+    #[arg(long, hide = true)]
+    as_service: bool,
     #[command(flatten)]
     flags: Flags,
 }
@@ -74,7 +77,7 @@ impl Serialize for EffectiveConfig {
 }
 
 pub(crate) fn run(
-    CheckConfigArgs { file, flags }: CheckConfigArgs,
+    CheckConfigArgs { file, as_service, flags }: CheckConfigArgs,
     dialect: Dialect,
     printer: Printer,
 ) -> CliResult {
@@ -83,7 +86,12 @@ pub(crate) fn run(
         flags.set_config_file(file);
     }
 
-    let context = systemd::settings::config_context(&flags)?;
+    let (flags, context) = if as_service {
+        let (_, context) = systemd::Unit::find().unwrap_or_default().config_context()?;
+        (flags, context)
+    } else {
+        systemd::settings::config_context(flags)?
+    };
     let (settings, text) = solder_config::check_with_settings(&flags, &context)?;
 
     let printable = |warning: &String| hide_secrets(warning).replace('\n', " ");
@@ -113,8 +121,7 @@ pub(crate) fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
 
 /// Warns of hardware and programs that the service's config files name, but that do not exist.
 pub(super) fn warn_of_missing_hardware() -> CliResult {
-    let flags = Flags::default();
-    let context = systemd::settings::config_context(&flags)?;
+    let (flags, context) = systemd::settings::config_context(Flags::default())?;
     let (settings, _) = solder_config::check_with_settings(&flags, &context)?;
 
     for warning in hardware_warnings(&settings) {

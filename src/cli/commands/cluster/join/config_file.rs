@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use solder_cluster::join::JoinUrl;
-use solder_config::{Flags, Item, Settings, Sources};
+use solder_config::{Item, Settings, Sources};
 
 use crate::support::systemd::Unit;
 use crate::support::systemd::config_edit::{FileEdit, require_permission};
@@ -27,7 +27,7 @@ impl ConfigFiles<'_> {
         let default_file = unit.config_dir().join("solder.toml");
         require_permission(&default_file, "join")?;
 
-        let sources = unit.sources(&Flags::default())?;
+        let sources = unit.sources()?;
         let main_file = sources.config_path().map_or(default_file, PathBuf::from);
         Ok(ConfigFiles { unit, main_file, sources, changed: BTreeSet::new(), written: Vec::new() })
     }
@@ -90,7 +90,8 @@ impl ConfigFiles<'_> {
         let settings = self.sources.settings()?;
         if !is_set(&settings) {
             return Err(CliError::other(format!(
-                "SOLDER_{} in {ENVIRONMENT_FILE} overrides the config file. Remove the variable",
+                "SOLDER_{} or --{key} overrides the config file. Remove it from {ENVIRONMENT_FILE} \
+                 or the service's drop-ins",
                 key.to_ascii_uppercase()
             )));
         }

@@ -17,7 +17,7 @@ use super::device_flags::parse_value;
 use super::error::DefineError;
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::config_edit::{FileEdit, require_permission};
-use crate::support::systemd::{Restart, Unit, UnitState, exec_start, reload_service};
+use crate::support::systemd::{Restart, Unit, UnitState, reload_service};
 use crate::{CliError, CliResult, ErrorCode};
 
 /// A device, and the file that defines it.
@@ -263,7 +263,7 @@ fn read_sources(unit: &Unit) -> CliResult<Sources> {
         return Ok(copy.sources.with_current_files()?);
     }
 
-    Ok(unit.sources(&exec_start::flags().unwrap_or_default())?)
+    Ok(unit.sources()?)
 }
 
 /// Creates the directory if necessary, and locks it until the returned file is closed.
