@@ -277,8 +277,8 @@ pub const KEYS: &[Key] = &[
     ),
     Key::supported("Services", "dns", "ADDRESSES").help(
         "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: \
-         127.0.0.1:8600 on boards that joined by URL, have a profile, or have services in \
-         the config file",
+         127.0.0.1:8600 on boards that joined by URL, invited others, have a profile, or have \
+         services in the config file",
     ),
     Key::supported("Services", "no-mdns", "BOOL").default("false").switch().help(
         "Do not publish healthy services as names like web.local, or this board while an \

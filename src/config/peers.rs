@@ -26,6 +26,7 @@ pub(crate) fn settings(
     reader: &mut SettingsReader<'_>,
     name: &str,
     discovery: Option<&JoinUrl>,
+    uses_board_keys: bool,
 ) -> Result<PeerSettings, ConfigError> {
     let listen_peer = listen_peer(reader)?;
     let (advertise_peer_urls, initial_cluster) = members(reader, name)?;
@@ -38,7 +39,7 @@ pub(crate) fn settings(
     if discovery.is_some() && peer_tls.is_some() {
         return Err(ConflictError::DiscoveryWithPeerTls.into());
     }
-    if discovery.is_none() && peer_tls.is_none() {
+    if !uses_board_keys && peer_tls.is_none() {
         reject_https(&url_strings(&listen_peer))?;
 
         // A board that starts alone gets its keys with its first invitation.

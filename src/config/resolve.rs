@@ -8,7 +8,10 @@
 //! Reading a key through `SettingsReader` also records its value and source in the *report* that
 //! `solder check-config` prints. `record_derived` replaces that entry with a computed value.
 
+use std::path::Path;
+
 use solder_base::logging;
+use solder_cluster::board;
 use solder_programs::{Program, alert};
 
 use crate::error::{ConfigError, ConflictError, ValueError};
@@ -49,13 +52,14 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     let data_dir = member::data_dir(reader, &name)?;
 
     let clients = clients::settings(reader, &data_dir)?;
-    let peers = peers::settings(reader, &name, discovery.as_ref())?;
-    if peers.peer_tls.is_some() || discovery.is_some() {
+    let uses_board_keys = discovery.is_some() || has_board_keys(&data_dir);
+    let peers = peers::settings(reader, &name, discovery.as_ref(), uses_board_keys)?;
+    if peers.peer_tls.is_some() || uses_board_keys {
         tls::warn_if_peers_exceed(reader, clients.tls_policy.cipher_suites);
     }
 
     let resources = store::resources(reader)?;
-    let services = services::settings(reader, discovery.is_some())?;
+    let services = services::settings(reader, uses_board_keys)?;
     let cluster = cluster::settings(reader, discovery)?;
     let store = store::settings(reader, &resources, &data_dir)?;
     let api = clients::api_settings(reader)?;
@@ -110,16 +114,22 @@ pub(crate) fn program_settings(
 ) -> Result<ProgramSettings, ConfigError> {
     let reader = &mut SettingsReader::new(raw, host);
     let name = member::name(reader)?;
-    let joins_by_url = reader.is_explicit("discovery");
+    let data_dir = member::data_dir(reader, &name)?;
+    let uses_board_keys = reader.is_explicit("discovery") || has_board_keys(&data_dir);
 
     Ok(ProgramSettings {
-        data_dir: member::data_dir(reader, &name)?,
+        data_dir,
         name,
-        services: services::settings(reader, joins_by_url)?,
+        services: services::settings(reader, uses_board_keys)?,
         on_alert: on_alert(reader)?,
         #[cfg(feature = "gpio")]
         devices: devices::settings(reader)?,
     })
+}
+
+/// A board keeps its keys once it has joined by URL or invited others, even without the URL.
+fn has_board_keys(data_dir: &Path) -> bool {
+    board::tls_dir(data_dir).exists()
 }
 
 fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, ConfigError> {

@@ -31,16 +31,16 @@ const DNS_PORT: u16 = 8600;
 /// The minimum holds about a hundred instances, and the maximum fits a 32-bit address space.
 const CATALOG_BYTES: RangeInclusive<i64> = (1 << 20)..=(1 << 30);
 
-/// Parses the service settings. `joins_by_url` is true if the board has a discovery URL.
+/// Parses the service settings. `uses_board_keys` is true if boards join this cluster by URL.
 pub(crate) fn settings(
     reader: &mut SettingsReader<'_>,
-    joins_by_url: bool,
+    uses_board_keys: bool,
 ) -> Result<ServiceSettings, ConfigError> {
     let services = services(reader)?;
     let budget = budget(reader, &services)?;
 
     let configured_dns = reader.list("dns");
-    let dns_by_default = joins_by_url || !services.is_empty() || reader.raw.profile.is_some();
+    let dns_by_default = uses_board_keys || !services.is_empty() || reader.raw.profile.is_some();
     let dns = if configured_dns.is_empty() && dns_by_default {
         vec![default_dns_address(reader)]
     } else {

@@ -27,8 +27,8 @@ pub(super) async fn advertise_mdns(
         .await;
 }
 
-/// Announces this member by mDNS: always if the discovery URL asks for it, and otherwise while an
-/// invitation is open.
+/// Announces this member by mDNS: always if it has joined by mDNS or its settings ask for it, and
+/// otherwise while an invitation is open.
 async fn announce_member(
     announcer: &Announcer,
     member: Member,
@@ -39,17 +39,17 @@ async fn announce_member(
     let port = network.map_or(0, PeerNetwork::port);
     let service = solder_mdns::MdnsService::member(&member.name(), &member.id().to_string(), port);
 
-    let mdns_url = settings.cluster.discovery.as_ref().filter(|url| url.uses_mdns());
-    let Some(url) = mdns_url else {
+    if !member.joining().is_announced() {
         let address_can_change = network.is_some_and(|network| !network.has_fixed_urls());
         if address_can_change && settings.services.mdns_enabled {
             member.joining().announce_while_inviting(announcer, &service).await;
         }
         return;
-    };
+    }
 
     let announcement = announcer.announce_member::<()>(&service);
-    if is_first_start && url.discovery == Discovery::AnnounceOnly {
+    let url = settings.cluster.discovery.as_ref();
+    if is_first_start && url.is_some_and(|url| url.discovery == Discovery::AnnounceOnly) {
         future::zip(announcement, warn_of_nearby_cluster(&member, port)).await;
     } else {
         announcement.await;

@@ -11,7 +11,9 @@ use std::path::PathBuf;
 
 use solder_client::rpc::Condition;
 use solder_cluster::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
-use solder_cluster::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
+use solder_cluster::join::{
+    self, Discovery, FounderState, JoinOptions, JoinUrl, JoinedUrl, KeyOrigin,
+};
 use solder_cluster::startup::check_identity;
 use solder_config::{Settings, member_options};
 use solder_peer::{PeerListener, PeerUrl, Tls, TlsIdentity};
@@ -148,6 +150,7 @@ impl DynamicStartup<'_> {
         }
 
         self.options.membership.uses_board_keys = true;
+        self.remember_url(url.filter(|_| ignored_url.is_none()));
         Ok(StartupPlan {
             dir_lock,
             options: self.options,
@@ -157,6 +160,20 @@ impl DynamicStartup<'_> {
             founding,
             ignored_url,
         })
+    }
+
+    /// Saves the URL of this board's cluster. Without a URL, applies the one that was saved.
+    fn remember_url(&mut self, url: Option<&JoinUrl>) {
+        let data_dir = &self.settings.data_dir;
+        if let Some(url) = url {
+            if let Err(error) = JoinedUrl::save(url, data_dir) {
+                log::warn!("{error}. Keep --discovery in this board's settings");
+            }
+        } else if let Some(network) = &mut self.options.membership.peer_network {
+            let joined = JoinedUrl::read(data_dir);
+            network.hints.extend(joined.member_hosts());
+            network.is_announced |= joined.uses_mdns && self.settings.services.mdns_enabled;
+        }
     }
 
     /// A board recognizes its cluster's URL by the CA certificate. If that is lost, the board must

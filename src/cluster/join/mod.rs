@@ -14,6 +14,7 @@ pub use self::new_board::decision::{JoinStep, RegisteredBoard, Registrations, ne
 pub use self::new_board::discovery_client::registered_boards;
 pub use self::new_board::error::{JoinFailure, JoinFileError};
 pub use self::new_board::founder::FounderState;
+pub use self::new_board::joined_url::JoinedUrl;
 pub use self::new_board::origin::KeyOrigin;
 pub use self::new_board::registration_id::registration_id;
 pub use self::new_board::retry::{JoinOptions, JoinOutcome, join_cluster};

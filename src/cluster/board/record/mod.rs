@@ -52,6 +52,7 @@ kinds! {
     TIMED = "past/*.timed", Backup, None;
 
     NAME = "past/name.toml", Board, Some("the board may join under its hostname");
+    JOINED = "past/joined.json", Board, Some("the board forgets the hosts and mDNS of its join URL");
     DRAINS = "past/drains.json", Board, Some("drains from before a restore or join end");
     EXPIRED = "past/expired-tokens", Board, Some("tokens that expire are rejected until a quorum");
     WEAR = "past/wear.json", Board, Some("the measurement of wear starts again");
@@ -60,6 +61,7 @@ kinds! {
     RULES = "past/rules.json", Member, Some("rules run only with an intact store");
     REPAIRS = "past/repair.toml", Member, Some("the count of repairs starts again");
     RESTORED = "past/restored", Member, Some("a repeated restore starts from the beginning");
+    REMOVED = "past/removed.json", Member, Some("a purge warns as if the board were a member");
     REJECTED = "past/rejected", Member, None;
     RESTARTS = "past/*.restarts", Member, None;
 

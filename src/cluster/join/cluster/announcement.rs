@@ -13,6 +13,12 @@ use super::Joining;
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Joining {
+    /// Whether this board announces itself even while no invitation is open.
+    pub fn is_announced(&self) -> bool {
+        let network = &self.engine.options().membership.peer_network;
+        network.as_ref().is_some_and(|network| network.is_announced)
+    }
+
     /// Announces the service whenever this board could admit an invited board. Never returns.
     pub async fn announce_while_inviting(&self, announcer: &Announcer, service: &MdnsService) {
         loop {

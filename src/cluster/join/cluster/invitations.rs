@@ -90,10 +90,7 @@ impl Joining {
 
         let path = format!("/join/{id}#{}.{}", hex(secret), self.certificates.ca_fingerprint()?);
         let url = format!("https://{}{path}", self.hosts().join(","));
-        let mdns_url = match &self.engine.options().membership.peer_network {
-            Some(network) if network.is_announced => Some(format!("mdns://{path}")),
-            _ => None,
-        };
+        let mdns_url = self.is_announced().then(|| format!("mdns://{path}"));
         Ok(NewInvitation { url, id, ttl_s, mdns_url })
     }
 

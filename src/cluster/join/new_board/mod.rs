@@ -34,6 +34,7 @@ pub(super) mod discovery;
 pub(super) mod discovery_client;
 pub(super) mod error;
 pub(super) mod founder;
+pub(super) mod joined_url;
 pub(super) mod origin;
 mod registration;
 pub(super) mod registration_id;

@@ -87,3 +87,19 @@ fn a_new_single_board_reports_a_nearby_cluster() {
     lan.restart(1);
     assert_eq!(lan.log(1).matches(details).count(), 1);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_board_keeps_the_defaults_of_its_url_after_a_restart_without_it() {
+    let mut lan = LanFixture::with_boards(2);
+    lan.start_first_board_and_invite(&["--discovery", "mdns"]);
+    let url = lan.invite_for_mdns(0);
+    let listen = "--listen-peer-urls=https://0.0.0.0:2380";
+    lan.start_with(1, &[listen, "--discovery", &url]);
+
+    lan.kill(1);
+    lan.start_with(1, &[listen]);
+
+    assert!(lan.dns_query(1, "127.0.0.1:8600", ("solder.internal", Rtype::SOA)).no_error());
+    assert_contains(&lan.cli(1).run("invite").stderr, "mdns:///join/");
+}
