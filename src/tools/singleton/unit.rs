@@ -24,6 +24,10 @@ const SYSTEMD: &str = "org.freedesktop.systemd1";
 /// How often to read the state of a unit that is starting or stopping.
 pub(super) const TRANSITION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long other units may delay the unit's SIGTERM. If the lease is about to expire, SIGKILL is
+/// due after a second.
+const ORDERED_STOP_TIME: Duration = Duration::from_millis(500);
+
 pub(super) struct Unit {
     pub(super) name: String,
 }
@@ -86,9 +90,20 @@ impl Unit {
         Ok(request("StartUnit", self.argument().text("replace")).await?)
     }
 
-    /// Queues a stop job. Errors are ignored, because callers kill a unit that does not stop.
+    /// Makes systemd stop the unit, and the units that require it.
+    ///
+    /// A stop job waits for those of the units that start later. In a shutdown, that may include
+    /// the singleton itself, as for a unit with `Before=network.target`. So a second request, which
+    /// systemd merges into the job, lifts the ordering.
     pub(super) async fn request_stop(&self) {
-        let _ = request("StopUnit", self.argument().text("replace")).await;
+        self.queue_stop("replace").await;
+        Timer::after(ORDERED_STOP_TIME).await;
+        self.queue_stop("ignore-dependencies").await;
+    }
+
+    /// Errors are ignored, because callers kill a unit that does not stop.
+    async fn queue_stop(&self, mode: &str) {
+        let _ = request("StopUnit", self.argument().text(mode)).await;
     }
 
     /// Stops the unit, and kills it if that takes longer than `timeout`.
@@ -108,7 +123,7 @@ impl Unit {
     /// Returns only once the unit has stopped. The loop also kills `ExecStop` and `ExecStopPost`.
     pub(super) async fn kill(&self) {
         while !self.is_stopped().await {
-            self.request_stop().await;
+            self.queue_stop("replace").await;
             // This fails if the last process has just exited.
             let _ = request("KillUnit", self.argument().text("all").i32(libc::SIGKILL)).await;
             Timer::after(TRANSITION_POLL_INTERVAL).await;
