@@ -47,7 +47,8 @@ use self::commands::gpio::{fail_safe, run_device};
 use self::commands::keys::export::{ExportArgs, import::ImportArgs};
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 use self::commands::server::{
-    as_etcd, check_config, check_downgrade, copy_config, reload, serve, upgrade_lock, wal,
+    as_etcd, check_config, check_downgrade, copy_config, purge_warning, reload, serve,
+    upgrade_lock, wal,
 };
 use self::commands::singleton;
 use self::commands::tools::demo;
@@ -220,6 +221,8 @@ enum Command {
     Singleton(singleton::SingletonArgs),
     #[command(hide = true)]
     UpgradeLock(upgrade_lock::UpgradeLockArgs),
+    #[command(hide = true)]
+    PurgeWarning,
     /// Start a temporary cluster on this machine.
     Demo(demo::DemoArgs),
     /// Bootstrap a new cluster with a discovery URL.
@@ -376,6 +379,7 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
         #[cfg(feature = "gpio")]
         Command::FailSafe(args) => fail_safe::run(&args, printer),
         Command::Singleton(args) => singleton::run(&args),
+        Command::PurgeWarning => purge_warning::run(),
         Command::UpgradeLock(lock) => async_io::block_on(upgrade_lock::run(&lock, args.globals)),
         Command::Demo(args) => demo::run(args, printer).map_err(CliError::daemon),
         Command::Discovery(command) => discovery::run(command, args.globals),

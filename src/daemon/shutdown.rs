@@ -14,6 +14,7 @@ use std::rc::Rc;
 use futures_lite::future;
 use solder_base::signal::returning;
 use solder_cluster::member::FatalError;
+use solder_cluster::startup::Departure;
 use solder_config::Settings;
 
 use super::devices::{self, DeviceTasks};
@@ -68,6 +69,10 @@ impl Shutdown {
         // Keep the outputs from resuming at the next start, until the cluster accepts this board.
         if error.is_permanent {
             devices::set_rejected(settings, true).await;
+        }
+        if error.is_removal {
+            let data_dir = settings.data_dir.clone();
+            smol::unblock(move || Departure::record_removal(&data_dir)).await;
         }
 
         self.devices_stopped.clone().triggered().await;

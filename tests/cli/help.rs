@@ -43,7 +43,7 @@ fn the_full_list_has_every_command() {
     missing.sort();
 
     // These are parts of a unit and of the package's script, and have no help.
-    assert_eq!(missing, ["singleton", "upgrade-lock"]);
+    assert_eq!(missing, ["purge-warning", "singleton", "upgrade-lock"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the packaged units with a real systemd: an EnvironmentFile from the manual's template, `auth enable` and
-# `auth disable` on another board, and shutdowns while a reload command runs. The scenarios build on each other.
+# `auth disable` on another board, shutdowns while a reload command runs, and a purge. The scenarios build on each other.
 #
 # Usage: tests/system/units.sh PACKAGE.deb
 #
@@ -70,13 +70,24 @@ for value in "${values[@]}"; do
         { cat /root/expected; printf "\0"; } | cmp - /root/actual'
 done
 
+say "-- commands read the service's environment file as systemd does"
+# shellcheck disable=SC1003 # the backslashes are for printf
+for file in '# caf\xe9\nV="a" b\\\n c # d\r\n' '\xef\xbb\xbfV=a\n' 'V=a\n# \\\nV=b\nexport V=c\n' 'V=a\nX=\xe9\n'; do
+    printf %b "${file//V=/SOLDER_INITIAL_CLUSTER_TOKEN=}" | write /etc/default/solder
+    run "$shed" 'systemd-run --quiet --wait --pipe --property EnvironmentFile=-/etc/default/solder \
+        --setenv CONFIGURATION_DIRECTORY=/etc/solder solder check-config | grep ^initial-cluster-token >/root/expected
+        solder check-config | grep ^initial-cluster-token | diff /root/expected -'
+done
+run "$shed" 'rm /etc/default/solder'
+
 say "-- the units run"
 echo "port={{ get('port') | int }}" | write /etc/solder/render/port.j2
 echo "port.j2 /etc/port.conf --min-interval 0s --reload 'solder get port >/run/hook 2>&1; true'" | write /etc/solder/render/port
 echo "'$(on "$cabin" solder access new mirror --read-only 2>/dev/null | grep -o 'https://[^ ]*/access/[^ ]*')' --prefix cabin/" |
     write /etc/solder/mirror/cabin
 # Like a VPN or a firewall, this service stops after the network, and so after its singleton.
-printf '%s\n' '[Unit]' Before=network.target '[Service]' 'ExecStart=/bin/sleep infinity' | write /etc/systemd/system/radio.service
+printf '%s\n' '[Unit]' Before=network.target '[Service]' 'ExecStart=/bin/sleep infinity' \
+    'ExecStopPost=/bin/sh -c "printenv EXIT_STATUS >/root/radio-signal"' | write /etc/systemd/system/radio.service
 # shellcheck disable=SC2016 # for systemd
 sed -e '/^ExecStartPre/d' -e 's/watch lamp .*/watch port --now -- sh -c "echo $$SOLDER_WATCH_VALUE >\/run\/lamp"/' systemd/lamp.service |
     write /etc/systemd/system/lamp.service
@@ -129,7 +140,10 @@ soon 'was written and reloaded' "$shed" journalctl --unit solder-render@site
 run "$shed" 'touch /run/hold'
 as_root put site new
 soon new "$shed" cat /etc/site.conf
+soon "running on $shed" "$hall" solder --user root:secret status
+run "$shed" 'rm -f /root/radio-signal'
 restarts_quickly
+expect TERM "$shed" cat /root/radio-signal
 
 say "-- the units start at boot while authentication is enabled"
 soon new "$shed" cat /etc/site.conf
@@ -141,6 +155,10 @@ run "$cabin" 'sed -i s/127.0.0.1:2379/0.0.0.0:4001/ /etc/solder/solder.toml; sys
 address_of() { on "$1" hostname -I | cut -d ' ' -f 1; }
 expect 1005 "$hall" solder --endpoints "$(address_of "$cabin"):4001" get cabin/level
 expect "a program on $(address_of "$hall")," "$cabin" solder auth enable
+
+say "-- a purge of the only voter tells how to continue"
+expect "\`sudo solder recover\` on $shed" "$hall" dpkg --purge solder
+run "$hall" 'test ! -e /var/lib/solder'
 
 "$host" rm "${boards[@]}" >/dev/null
 say "passed"

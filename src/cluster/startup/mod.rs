@@ -6,6 +6,7 @@ mod bootstrap;
 mod cluster_identity;
 mod database;
 mod defragment;
+mod departure;
 mod force_new_cluster;
 mod founding;
 mod founding_token;
@@ -26,6 +27,7 @@ pub use self::bootstrap::{
 };
 pub use self::cluster_identity::ClusterSummary;
 pub use self::defragment::defragment;
+pub use self::departure::Departure;
 pub use self::force_new_cluster::{Recovery, recover};
 pub use self::founding_token::{was_founded_alone, was_founded_with};
 pub use self::identity_repair::check_identity;

@@ -325,6 +325,7 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("serve", "prints a log, whose format is set by --log-format"),
     ("discovery serve", "prints a log, whose format is set by --log-format"),
     ("singleton", "is a step of a systemd unit, and prints only to the unit's log"),
+    ("purge-warning", "is a step of the package's script, which reads its output"),
     ("upgrade-lock", "is a step of the package's script, which reads its output"),
     ("copy-config", "needs the files under /run that only the real solder.service has"),
     ("fail-safe", "has a result only after a crash, which tests/devices/json_output.rs covers"),

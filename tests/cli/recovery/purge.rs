@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 use test_support::files::file_names;
-use test_support::{Cli, repo_path};
+use test_support::{Cli, Cluster, repo_path, wait};
 
 use super::bind_mount::BindMount;
 
@@ -65,4 +65,25 @@ fn purge_deletes_only_solders_files_on_a_mount_point() {
     purge(parent.path());
 
     assert_eq!(file_names(&parent.path().join("solder")), ["lost+found", "notes.txt"]);
+}
+
+/// Returns the text that the package would show before it deletes this member's data.
+fn warning(cluster: &Cluster, member: usize) -> String {
+    Cli::new().env("SOLDER_DATA_DIR", cluster.data_dir(member)).ok("purge-warning")
+}
+
+#[test]
+fn purge_tells_what_to_run_on_another_board() {
+    let mut cluster = Cluster::single_member(&[]);
+    assert_eq!(warning(&cluster, 0), "");
+
+    // Members save their lists in the background.
+    let (learner, _) = cluster.join_learner();
+    for (member, advice) in [(0, "`sudo solder recover` on m1"), (learner, "member remove m1`")] {
+        wait::until(advice, || warning(&cluster, member).contains(advice));
+    }
+
+    cluster.cli(0).ok("member remove m1");
+    cluster.server_mut(learner).wait_for_exit();
+    assert_eq!(warning(&cluster, learner), "");
 }

@@ -5,6 +5,7 @@ pub(crate) mod check_config;
 pub(crate) mod check_downgrade;
 pub(crate) mod copy_config;
 pub(crate) mod crash;
+pub(crate) mod purge_warning;
 pub(crate) mod reload;
 #[cfg(feature = "gpio")]
 pub(crate) mod running_config;

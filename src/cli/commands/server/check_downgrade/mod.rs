@@ -108,7 +108,7 @@ fn find_data_dir(args: &CheckDowngradeArgs) -> CliResult<PathBuf> {
 }
 
 /// The config file may be invalid, and in a chroot no systemd names the directory.
-fn service_data_dir(sources: &Sources) -> PathBuf {
+pub(super) fn service_data_dir(sources: &Sources) -> PathBuf {
     let existing_dir = |sources: &Sources| {
         let data_dir = sources.program_settings().ok()?.data_dir;
         data_dir.exists().then_some(data_dir)
