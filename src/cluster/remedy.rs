@@ -48,7 +48,9 @@ pub enum Remedy<'a> {
     Stay,
     #[display("run `solder invite` on {via}, then {command}")]
     Rejoin { via: &'a str, command: JoinCommand<'a> },
-    #[display("run `solder member add` on {via}, then start Solder with an empty data directory")]
+    #[display(
+        "run `solder member add` on {via}. Before you start the added board, {EMPTY_DATA_DIR}"
+    )]
     RejoinStatic { via: &'a str },
     #[display(
         "run `sudo solder recover` on {on} (without the service, start it once with \
@@ -74,6 +76,14 @@ pub enum JoinCommand<'a> {
     )]
     DependsOnCard,
 }
+
+/// `Remedy::Recover` for a board that the sentence has already named.
+pub const RECOVER: &str =
+    "run `sudo solder recover` (without the service, start it once with --force-new-cluster)";
+
+/// How to empty a board's data directory. Its limits and services are in the two exceptions.
+pub const EMPTY_DATA_DIR: &str =
+    "move the contents of its data directory to a backup, except for past/ and services.toml";
 
 pub const THIS_BOARD: &str = "this board";
 

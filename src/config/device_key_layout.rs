@@ -3,11 +3,8 @@
 
 use solder_base::types::Bytes;
 use solder_cluster::board::DeviceKeys;
-use solder_device_logic::controller::SavedState;
+use solder_device_logic::controller::is_automatic_cause;
 use solder_device_logic::{Action, DEVICES, DeviceName, KeyPart, Level};
-
-/// No data directory has this incarnation, because it is not hexadecimal.
-const RECOVERED_INCARNATION: &str = "recovered";
 
 /// The layout of the keys under `devices/`.
 #[derive(Debug)]
@@ -20,14 +17,14 @@ impl DeviceKeys for DeviceKeyLayout {
 
     /// A board writes its list of devices. For each device, it writes the state, the description,
     /// what switched it last (`Reason`), and what it restores after a restart (`Saved`).
-    fn is_written_by(&self, key: &[u8], board: &str) -> bool {
-        if key.strip_prefix(self.prefix()) == Some(board.as_bytes()) {
-            return true;
-        }
+    fn author_of(&self, key: &[u8]) -> Option<String> {
+        let Some((device, part)) = DeviceName::from_key(key) else {
+            let board = str::from_utf8(key.strip_prefix(self.prefix())?).ok()?;
+            return (!board.contains('/')).then(|| board.to_owned());
+        };
 
-        let Some((device, part)) = DeviceName::from_key(key) else { return false };
-        device.board == board
-            && matches!(part, KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved)
+        matches!(part, KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved)
+            .then_some(device.board)
     }
 
     /// A board acknowledges the command in a device's key `set` by writing its key `reason`.
@@ -42,21 +39,14 @@ impl DeviceKeys for DeviceKeyLayout {
         matches!(DeviceName::from_key(key), Some((_, KeyPart::Reason)))
     }
 
+    fn is_client(&self, acknowledgement: &[u8]) -> bool {
+        !is_automatic_cause(&String::from_utf8_lossy(acknowledgement))
+    }
+
     fn switches_off(&self, command: &[u8]) -> bool {
         Action::parse(&String::from_utf8_lossy(command)).is_ok_and(|action| {
             matches!(action, Action::Level(Level::OFF) | Action::Keep(Level::OFF))
         })
-    }
-
-    fn mark_inherited(&self, key: &[u8], value: &[u8]) -> Option<Bytes> {
-        let (_, KeyPart::Saved) = DeviceName::from_key(key)? else { return None };
-        let mut saved: SavedState = serde_json::from_slice(value).ok()?;
-        if saved.incarnation == RECOVERED_INCARNATION {
-            return None;
-        }
-
-        RECOVERED_INCARNATION.clone_into(&mut saved.incarnation);
-        serde_json::to_vec(&saved).ok().map(Bytes::from)
     }
 }
 
@@ -67,12 +57,11 @@ mod tests {
     #[test]
     fn distinguishes_a_boards_keys_from_client_keys() {
         for key in ["devices/hall", "devices/hall/lamp", "devices/hall/lamp/info"] {
-            assert!(DeviceKeyLayout.is_written_by(key.as_bytes(), "hall"), "{key}");
+            assert_eq!(DeviceKeyLayout.author_of(key.as_bytes()).unwrap(), "hall");
         }
 
-        for key in ["devices/hall/lamp/set", "devices/hall/lamp/wire/hall/button", "devices/attic"]
-        {
-            assert!(!DeviceKeyLayout.is_written_by(key.as_bytes(), "hall"), "{key}");
+        for key in ["devices/hall/lamp/set", "devices/hall/lamp/wire/hall/button", "hall"] {
+            assert_eq!(DeviceKeyLayout.author_of(key.as_bytes()), None);
         }
     }
 

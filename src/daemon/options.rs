@@ -16,6 +16,7 @@ pub(super) fn peer_options(
         tls,
         start: opened.start_mark(),
         former_incarnations: opened.former_incarnations(),
+        ancestor_incarnations: opened.ancestor_incarnations(),
         ..solder_peer::Options::new(cluster, member, incarnation)
     }
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future::{or, poll_once, race, yield_now};
 use smol::channel::Sender;
 use solder_base::blocking::unblock;
-use solder_base::signal::{Job, finished, first_finished, sleep_until};
+use solder_base::signal::{Job, finished, first_finished, sleep_until, within};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_cluster::board::record;
 use solder_cluster::member::Cluster;
@@ -39,6 +39,7 @@ use super::handle::{AgentInbox, AgentRequest, LevelMask, LocalCommand, ReportSta
 use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
 use super::history::HistoryRecorder;
 use super::key_migration::{self, KeyMigration};
+use super::known_outputs::KnownOutputsFile;
 use super::lines::OpenLines;
 use super::markers::Marker;
 use super::paced_watch::PacedWatch;
@@ -54,6 +55,9 @@ use super::sync::{self, KeySnapshot};
 
 /// The state keys of a device expire this long after its board goes offline.
 const LEASE_TTL: Duration = Duration::from_secs(60);
+
+/// How long the devices of a new member wait for its copy of the store.
+const FIRST_COPY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum number of local commands that wait for their result.
 const PENDING_COMMANDS_MAX: usize = 1024;
@@ -78,6 +82,8 @@ pub async fn run(
 
     loop {
         agent.run_controller();
+        agent.record_known_outputs();
+        agent.report_kept_outputs();
         agent.finish_retiring();
         agent.notify(&inbox);
         agent.finish_stopping();
@@ -108,6 +114,7 @@ pub(super) struct DeviceAgent {
     pub(super) sensor_memories: BTreeMap<String, Rc<Cell<SensorMemory>>>,
     pub(super) files: StateFiles,
     pub(super) guard_file: GuardFile,
+    pub(super) known: KnownOutputsFile,
     pub(super) history: HistoryRecorder,
     pub(super) clock: ClockMonitor,
     capacity: CapacityMonitor,
@@ -168,9 +175,16 @@ impl DeviceAgent {
         history: HistoryRecorder,
     ) -> DeviceAgent {
         cluster.wait_replayed().await;
+        // The store of a board that has just joined is empty. Its virtual switches would start
+        // wrong, and its rules would act on that.
+        if cluster.has_just_joined() {
+            within(scaled_timeout(FIRST_COPY_TIMEOUT), cluster.wait_current(true)).await;
+        }
+
         // `plan` has the detected renames, and the keys as if they had already been moved.
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
         history.rename(&plan.names).await;
+        let known = KnownOutputsFile::open(&cluster, &data_dir, &plan.names).await;
 
         let mut files = StateFiles::new(&data_dir, &cluster.id().to_string());
         files.lacks_store = cluster.has_storage_failed();
@@ -202,8 +216,9 @@ impl DeviceAgent {
         }
 
         let lines = OpenLines::new(&settings.chips);
+        let list = board_list(&cluster, &settings, &lines, sensors);
         let config =
-            controller_config(&cluster, &settings, &lines, sensors, guards, &outputs, restarts);
+            controller_config(&cluster, &settings, list, guards, &outputs, restarts, &known);
 
         DeviceAgent {
             started: Instant::now(),
@@ -217,6 +232,7 @@ impl DeviceAgent {
             sensor_memories: BTreeMap::new(),
             files,
             guard_file,
+            known,
             history,
             retiring: Retiring::default(),
             has_quorum: false,
@@ -723,7 +739,8 @@ impl DeviceAgent {
     /// Once the controller has stopped, records the failed outputs for `solder fail-safe`, and then
     /// releases the caller of `stop`.
     fn finish_stopping(&mut self) {
-        if self.waiters.stopping.is_none() || !self.controller.has_stopped() {
+        let is_ready = self.controller.has_stopped() && !self.known.is_writing();
+        if self.waiters.stopping.is_none() || !is_ready {
             return;
         }
         let caller = self.waiters.stopping.take();
@@ -753,17 +770,14 @@ impl DeviceAgent {
     }
 }
 
-fn controller_config(
+fn board_list(
     cluster: &Cluster,
     settings: &DeviceSettings,
     lines: &OpenLines,
     sensors: Vec<String>,
-    guards: Option<Guards>,
-    outputs: &RestoredOutputs,
-    restarts: Restarts,
-) -> Config {
+) -> BoardList {
     let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
-    let list = BoardList {
+    BoardList {
         lines: lines.list(needs_lines),
         member: cluster.id().to_string(),
         incarnation: format!("{:x}", cluster.incarnation()),
@@ -771,13 +785,26 @@ fn controller_config(
         located: settings.location.is_some(),
         sensors,
         ..BoardList::default()
-    };
+    }
+}
+
+fn controller_config(
+    cluster: &Cluster,
+    settings: &DeviceSettings,
+    list: BoardList,
+    guards: Option<Guards>,
+    outputs: &RestoredOutputs,
+    restarts: Restarts,
+    known: &KnownOutputsFile,
+) -> Config {
     let devices = settings.devices.iter().map(|(name, device)| (name.clone(), device.spec()));
 
     Config {
         board: cluster.name(),
         start_number: cluster.start_number(),
         has_always_stamped: cluster.has_always_stamped(),
+        rewinds: known.rewinds(),
+        known: known.outputs().clone(),
         list,
         devices: devices.collect(),
         allows_free_lines: settings.allows_free_lines,

@@ -31,6 +31,7 @@ mod history;
 mod key_filter;
 mod key_migration;
 mod key_reader;
+mod known_outputs;
 mod lines;
 mod locations;
 mod markers;

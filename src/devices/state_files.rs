@@ -144,11 +144,7 @@ impl StateFiles {
 
     /// Reads `devices.live`. `None`: it is missing, damaged, or from before the last reboot.
     pub(super) fn read_live(&self) -> Option<LiveFile> {
-        let bytes = fs::read(&self.live_path).ok()?;
-        let lines: Vec<_> = bytes.split_inclusive(|&byte| byte == b'\n').take(2).collect();
-        let json = CheckedFile::at(self.live_path.clone()).decode(&lines.concat()).ok()?;
-        let live: LiveFile = serde_json::from_str(&json).ok()?;
-
+        let live: LiveFile = CheckedFile::at(self.live_path.clone()).load_unsynced()?;
         if live.boot.is_empty() || live.boot != self.boot {
             return None;
         }
@@ -294,24 +290,14 @@ impl StateFiles {
 
     /// Writes `devices.live`. Creates the file only if it `is_needed`.
     fn write_live(&self, live: &LiveFile, is_needed: bool) {
-        let text = live.encode();
+        if !is_needed && !self.live_path.exists() {
+            return;
+        }
 
-        // Truncating or renaming would make ext4 flush the file. Bytes after the second line are
-        // ignored.
-        let file = OpenOptions::new()
-            .write(true)
-            .create(is_needed)
-            .truncate(false)
-            .mode(0o600)
-            .open(&self.live_path);
-        let result = file.and_then(|mut file| file.write_all(text.as_bytes()));
-
+        let result = CheckedFile::at(self.live_path.clone()).store_unsynced(live);
         if is_needed && let Err(error) = result {
             static LOGGED: Once = Once::new();
-            let path = self.live_path.display();
-            LOGGED.call_once(|| {
-                log::warn!("cannot write {path}: {error}. After a crash, timed outputs may stay on")
-            });
+            LOGGED.call_once(|| log::warn!("{error}. After a crash, timed outputs may stay on"));
 
             // An outdated file would hide a running deadline.
             let _ = fs::remove_file(&self.live_path);
@@ -320,7 +306,10 @@ impl StateFiles {
 }
 
 /// The state of a renamed device replaces what a removed device has left under the new name.
-fn with_new_names(mut outputs: SavedOutputs, renamed: &BTreeMap<String, String>) -> SavedOutputs {
+pub(super) fn with_new_names<T>(
+    mut outputs: BTreeMap<String, T>,
+    renamed: &BTreeMap<String, String>,
+) -> BTreeMap<String, T> {
     for (old, new) in renamed {
         if let Some(saved) = outputs.remove(old) {
             outputs.insert(new.clone(), saved);

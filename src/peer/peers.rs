@@ -46,6 +46,9 @@ pub struct Options {
     pub incarnation: u64,
     /// If this board was restored from a backup, the incarnations of the old cluster's members.
     pub former_incarnations: BTreeSet<u64>,
+    /// The incarnations of former members from which this cluster has its data. A command that
+    /// looks for one of them learns that this cluster is the successor.
+    pub ancestor_incarnations: BTreeSet<u64>,
     /// Identifies this run of the process, so that peers can detect that its storage was rolled
     /// back. The default value disables the detection.
     pub start: ProcessStart,
@@ -63,6 +66,7 @@ impl Options {
             member,
             incarnation,
             former_incarnations: BTreeSet::new(),
+            ancestor_incarnations: BTreeSet::new(),
             start: ProcessStart::NONE,
             tls: None,
             limits: Limits::default(),
@@ -94,6 +98,7 @@ impl Peers {
             id: options.member,
             incarnation: options.incarnation,
             former_incarnations: options.former_incarnations,
+            ancestor_incarnations: options.ancestor_incarnations,
             start: options.start,
         };
         let shared = Rc::new(Shared::new(local, options.limits, tls, executor.clone(), rng));

@@ -12,8 +12,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{ClusterId, NodeId};
 use solder_cluster::board::{self, record};
-use solder_cluster::startup::replay_whole_wal;
-use solder_raft_store::snapshot::{self, InternalKey, InternalKeys};
+use solder_raft_store::snapshot::{self, InternalKey, InternalKeys, Replay};
 use solder_raft_store::store::RevRecord;
 
 use crate::drain::{DrainTable, DrainTarget};
@@ -78,12 +77,6 @@ impl RestoredDrains {
 }
 
 fn read_private_keys(data_dir: &Path) -> Option<Vec<InternalKey>> {
-    let mut store = snapshot::open_read_only(data_dir).ok()??;
-    if store.receive_mark().is_some() {
-        return None;
-    }
-
-    // This also checks the store. Reading a damaged store could crash LMDB.
-    replay_whole_wal(&mut store, data_dir).ok()?;
+    let store = snapshot::open_offline(data_dir, Replay::All).ok()??.into_store().ok()?;
     Some(InternalKeys::from_store(&store).ok()?.rows)
 }

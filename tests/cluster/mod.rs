@@ -13,3 +13,5 @@ mod members;
 mod real_time;
 mod startup;
 mod storage;
+
+pub(crate) use self::storage::damage::card::Card;

@@ -92,6 +92,12 @@ impl Service {
         self.cli().program(self.path("systemctl")).ok(verb);
     }
 
+    /// Ends the server as a power cut would.
+    #[track_caller]
+    pub fn kill(&self) {
+        self.systemctl("kill");
+    }
+
     #[track_caller]
     pub fn wait_until_ready(&self) {
         until("the service is healthy", || server::is_healthy(self.address));

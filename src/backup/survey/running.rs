@@ -8,13 +8,14 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
-use solder_base::types::NodeId;
+use solder_base::types::{EntryId, NodeId};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::remedy::{self, Card, GivenBackup, Remedy, Responders};
+use solder_cluster::startup::Predecessor;
 use solder_command::{CliError, CliResult, ErrorCode, Progress};
 use solder_config::Settings;
-use solder_peer::{Greeting, MemberListClient, PeerRejection, Tls};
+use solder_peer::{Greeting, MemberListClient, PeerRejection, PeerUrl, Tls};
 
 use super::ask_related_members;
 use super::probe::parse_urls;
@@ -27,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct RunningCluster<'a> {
     backup: &'a Backup,
     card: Card,
+    /// A board that responds has entries of this board's cluster that this board lacks.
+    is_behind: bool,
     /// The other boards that respond, by incarnation.
     boards: BTreeMap<u64, RunningBoard>,
 }
@@ -53,10 +56,13 @@ impl<'a> RunningCluster<'a> {
         }
         let is_member = is_listed || backup.lists_board(dir) || is_successor(dir, backup);
 
+        let own_greeting = found.iter().find(|board| Some(board.greeting.incarnation) == own);
+        let own_last = own_greeting.map(|board| board.greeting.memory.last);
         found.retain(|board| Some(board.greeting.incarnation) != own);
         Ok(RunningCluster {
             backup,
             card: if is_member { Card::Member } else { Card::New },
+            is_behind: is_behind(dir, own_last, &found),
             boards: found.into_iter().map(|board| (board.greeting.incarnation, board)).collect(),
         })
     }
@@ -81,7 +87,12 @@ impl<'a> RunningCluster<'a> {
         let backup = self.backup;
         let given = if backup.is_full() { GivenBackup::Full(file) } else { GivenBackup::Snapshot };
         let has_invitations = backup.cluster.has_ca() || backup.cluster.boards.len() <= 1;
-        remedy::choose(self.card, Some(given), self.responders()).with_invitations(has_invitations)
+
+        // Such a restore is meant to replace lost writes, and not to go back to older data.
+        let responders = self.responders();
+        let has_lost_writes = self.is_behind && matches!(responders, Responders::Survivor(_));
+        let card = if has_lost_writes { Card::Unusable } else { self.card };
+        remedy::choose(card, Some(given), responders).with_invitations(has_invitations)
     }
 
     fn responders(&self) -> Responders<'_> {
@@ -97,6 +108,40 @@ impl<'a> RunningCluster<'a> {
             Responders::Survivor(&best.name)
         }
     }
+}
+
+/// `own_last` is the end of this board's log, if its server responds.
+fn is_behind(dir: &Path, own_last: Option<EntryId>, others: &[RunningBoard]) -> bool {
+    let cluster = data_dir::inspect(dir, |dir| board::cluster(dir).ok());
+    let members = others.iter().filter(|board| Some(board.greeting.cluster) == cluster);
+    let Some(newest) = members.map(|board| board.greeting.memory.last).max() else { return false };
+
+    let read_last = || data_dir::inspect(dir, |dir| Some(Predecessor::read(dir).ok()??.applied));
+    own_last.or_else(read_last).is_none_or(|own| own < newest)
+}
+
+/// Returns whether the boards at `hosts` are in the backup's cluster, or in a cluster that was
+/// restored or recovered from it. `None`: no board responds.
+pub fn is_backups_cluster(backup: &Backup, hosts: &[PeerUrl]) -> CliResult<Option<bool>> {
+    let client = &MemberListClient::new(Some(Tls::SelfSigned), SystemTime::now)?;
+    let identity = &backup.cluster.identity();
+
+    let ask = |host| async move {
+        for &incarnation in identity {
+            let member = backup.cluster.members().find(|(_, row)| row.incarnation == incarnation);
+            let id = member.map_or(NodeId(0), |(id, _)| id);
+            let greeting = client.greet_unverified(host, id, incarnation, TIMEOUT).await?;
+
+            let is_related = identity.contains(&greeting.incarnation)
+                || greeting.your_incarnation == incarnation
+                || greeting.refusal == Some(PeerRejection::Restored);
+            if is_related {
+                return Some(true);
+            }
+        }
+        Some(false)
+    };
+    Ok(async_io::block_on(join_all(hosts.iter().map(ask))).into_iter().flatten().max())
 }
 
 /// Whether the data in `dir` comes from a restore or a recovery of the backup's cluster.

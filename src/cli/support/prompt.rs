@@ -46,6 +46,18 @@ pub(crate) fn confirm(question: &str) -> Option<bool> {
     Some(matches!(reply.to_lowercase().as_str(), "y" | "yes"))
 }
 
+/// Asks before a step that loses data. Without a terminal, it fails with `script_advice`.
+pub(crate) fn require_consent(question: &str, script_advice: &str) -> CliResult {
+    match confirm(question) {
+        Some(true) => Ok(()),
+        Some(false) => {
+            Err(CliError::other("nothing was changed").with_code(ErrorCode::Interrupted))
+        }
+        None => Err(CliError::other(format!("nothing was changed. {script_advice}"))
+            .with_code(ErrorCode::Usage)),
+    }
+}
+
 /// Returns the URL given as an argument. If it is missing or `-`, reads the URL from standard
 /// input. That keeps its secret out of the process list and the shell history.
 pub(crate) fn secret_url(

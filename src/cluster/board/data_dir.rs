@@ -34,6 +34,7 @@ use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{ClusterId, NodeId, StartHistory};
 use solder_peer::read_uncached;
 use solder_raft_store::store::FileLock;
+use solder_raft_store::wal::WalDirectory;
 
 use super::checksum_line::Integrity;
 use super::identity::{Identity, IdentityDamage, decode_format};
@@ -49,7 +50,7 @@ const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
 /// The folder in which etcd, too, keeps the certificate of `--auto-tls`.
 const FIXTURES: &str = "fixtures";
-const WAL: &str = "wal";
+pub(super) const WAL: &str = "wal";
 const DB: &str = "db";
 /// These files belong to the member, although another layer writes them.
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
@@ -130,7 +131,8 @@ impl DataDir {
             sync_directory(&self.path)?;
         }
 
-        for folder in [TLS, WAL, DB] {
+        WalDirectory::remove_files(&self.wal())?;
+        for folder in [TLS, DB] {
             if_exists(fs::remove_dir_all(self.path.join(folder)))?;
         }
         for path in record::list(&self.path)? {
@@ -380,11 +382,18 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
         let name = file_name.to_string_lossy();
 
         let belongs_to_operator = was_swapped && !is_known_file(&name);
-        if !belongs_to_operator && !may_exist_without_member(&name) {
+        let is_allowed = may_exist_without_member(&name) || is_empty_wal(path, &name);
+        if !belongs_to_operator && !is_allowed {
             return Ok(Some(name.into_owned()));
         }
     }
     Ok(None)
+}
+
+/// An operator may have prepared another disk for the WAL.
+pub(super) fn is_empty_wal(data_dir: &Path, name: &str) -> bool {
+    let wal = data_dir.join(WAL);
+    name == WAL && wal.is_dir() && WalDirectory::files_in(&wal).is_ok_and(|files| files.is_empty())
 }
 
 fn may_exist_without_member(name: &str) -> bool {

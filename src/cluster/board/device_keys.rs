@@ -3,7 +3,8 @@
 
 use std::fmt::Debug;
 
-use solder_base::types::Bytes;
+use solder_base::types::{Bytes, Revision};
+use solder_raft_store::store::RevRecord;
 
 /// Classifies the keys of devices.
 ///
@@ -13,18 +14,44 @@ pub trait DeviceKeys: Debug + Sync {
     /// The prefix of all device keys.
     fn prefix(&self) -> &[u8];
 
-    /// Returns whether `board` writes this key automatically, to describe its devices.
-    fn is_written_by(&self, key: &[u8], board: &str) -> bool;
+    /// Returns the board that writes this key automatically, to describe its devices.
+    fn author_of(&self, key: &[u8]) -> Option<String>;
 
     /// If `key` holds a command, returns the key of its acknowledgement.
     fn acknowledgement_of(&self, key: &[u8]) -> Option<Bytes>;
 
     fn is_acknowledgement(&self, key: &[u8]) -> bool;
 
+    /// Returns whether this value of an acknowledgement names a client, and not a rule or a timer.
+    fn is_client(&self, acknowledgement: &[u8]) -> bool;
+
     /// Returns whether this value of a command key is a plain "off".
     fn switches_off(&self, command: &[u8]) -> bool;
+}
 
-    /// If `key` holds a device's saved state, returns a value that its board treats like the state
-    /// in a backup. Returns `None` if there is nothing to change.
-    fn mark_inherited(&self, key: &[u8], value: &[u8]) -> Option<Bytes>;
+/// Recognizes the commands that a board has written for its own output, as at a shutdown. The board
+/// writes the command's acknowledgement and then the command in one revision, which a client does
+/// not do.
+pub(crate) struct OwnSwitchDetector<'a> {
+    devices: &'a dyn DeviceKeys,
+    last_acknowledgement: Option<(Bytes, Revision, Bytes)>,
+}
+
+impl OwnSwitchDetector<'_> {
+    pub(crate) fn new(devices: &dyn DeviceKeys) -> OwnSwitchDetector<'_> {
+        OwnSwitchDetector { devices, last_acknowledgement: None }
+    }
+
+    /// Takes the next record of the history. If it is such a command, returns the value of its
+    /// acknowledgement.
+    pub(crate) fn observe(&mut self, record: &RevRecord) -> Option<Bytes> {
+        if self.devices.is_acknowledgement(&record.key) {
+            self.last_acknowledgement =
+                Some((record.key.clone(), record.rev.main, record.value.clone()));
+        }
+
+        let expected = self.devices.acknowledgement_of(&record.key)?;
+        let (key, revision, value) = self.last_acknowledgement.as_ref()?;
+        (*key == expected && *revision == record.rev.main).then(|| value.clone())
+    }
 }

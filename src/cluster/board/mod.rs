@@ -3,9 +3,10 @@
 
 pub(crate) mod addresses;
 pub(crate) mod checksum_line;
+pub(crate) mod client_writes;
 pub(crate) mod cluster_address;
 pub(crate) mod data_dir;
-mod device_keys;
+pub(crate) mod device_keys;
 pub(crate) mod former_cluster;
 pub(crate) mod hardware;
 pub(crate) mod identity;

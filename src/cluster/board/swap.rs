@@ -17,8 +17,12 @@
 //! does not know these steps therefore rejects a half-swapped directory. `LOCK`, `lost+found` and
 //! backups stay where they are. So do other programs' files, if the directory is a mount point.
 //!
+//! If `wal` is a mount point or a link, it stays too. Step 2 copies its files, and step 5 replaces
+//! them.
+//!
 //! Root runs these steps in a directory that the service's user can write. So the progress is
-//! recorded only in fixed directory names, and no step follows a symbolic link.
+//! recorded only in fixed directory names. Only the link `wal` is followed, with that user's
+//! permissions.
 //!
 //! `crash_point` does nothing in a release. Tests use it to abort the process between two steps.
 
@@ -32,11 +36,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use solder_base::logging::format_utc;
-use solder_base::system::{if_exists, sync_directory, with_suffix};
+use solder_base::system::{act_as_owner, if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
 use solder_raft_store::store::FileLock;
+use solder_raft_store::wal::WalDirectory;
 
-use super::data_dir::{LOCK, LOST_AND_FOUND, MEMBER, is_known_file};
+use super::data_dir::{LOCK, LOST_AND_FOUND, MEMBER, WAL, is_empty_wal, is_known_file};
 use super::open_error::OpenError;
 
 const SCRATCH: &str = "replace.partial";
@@ -97,6 +102,11 @@ impl ContentSwap {
     /// cases.
     pub fn commit(&self, source: &Path) -> io::Result<PathBuf> {
         prepare_source(source)?;
+        if self.has_external_wal() {
+            // Without it, step 5 would leave the old WAL in place.
+            DirBuilder::new().recursive(true).mode(0o700).create(source.join(WAL))?;
+            sync_directory(source)?;
+        }
         let new_names = list_member_last(source)?;
         crash_point("swap-filled");
 
@@ -110,10 +120,12 @@ impl ContentSwap {
         sync_directory(&self.dir)?;
 
         for name in list_member_last(&self.dir)?.iter().rev() {
-            if is_swapped(&self.dir, &name.to_string_lossy()) || new_names.contains(name) {
+            if name == WAL && self.has_external_wal() {
+                self.copy_wal(&self.dir, &outgoing)?;
+            } else if is_swapped(&self.dir, &name.to_string_lossy()) || new_names.contains(name) {
                 move_durably(&self.dir.join(name), &outgoing.join(name))?;
-                crash_point(&format!("swap-out-{}", name.display()));
             }
+            crash_point(&format!("swap-out-{}", name.display()));
         }
 
         fs::rename(source, self.dir.join(INCOMING))?;
@@ -123,8 +135,11 @@ impl ContentSwap {
 
     /// Returns whether the directory has no data, and no files of an operator.
     pub fn is_empty(&self) -> io::Result<bool> {
-        let is_ignored =
-            |name: &OsString| name == LOCK || name == LOST_AND_FOUND || name == UNFINISHED_RESTORE;
+        let is_ignored = |name: &OsString| {
+            let name = &*name.to_string_lossy();
+            [LOCK, LOST_AND_FOUND, UNFINISHED_RESTORE].contains(&name)
+                || is_empty_wal(&self.dir, name)
+        };
         Ok(list_member_last(&self.dir)?.iter().all(is_ignored))
     }
 
@@ -156,6 +171,10 @@ impl ContentSwap {
 
         if !is_committed {
             if has_outgoing {
+                if self.has_external_wal() {
+                    // The original is unchanged, and the copy may be incomplete.
+                    if_exists(fs::remove_dir_all(outgoing.join(WAL)))?;
+                }
                 self.move_in(&outgoing)?;
             }
             return Ok(None);
@@ -181,12 +200,50 @@ impl ContentSwap {
         let was_empty = fs::remove_dir(source).is_ok();
         if !was_empty {
             for name in list_member_last(source)? {
-                move_durably(&source.join(&name), &self.dir.join(&name))?;
+                if name == WAL && self.has_external_wal() {
+                    self.replace_external_wal(source)?;
+                } else {
+                    move_durably(&source.join(&name), &self.dir.join(&name))?;
+                }
                 crash_point(&format!("swap-in-{}", name.display()));
             }
             fs::remove_dir(source)?;
         }
         sync_directory(&self.dir)
+    }
+
+    fn has_external_wal(&self) -> bool {
+        let wal = self.dir.join(WAL);
+        wal.is_dir() && (wal.is_symlink() || is_mount_point(&wal))
+    }
+
+    /// This starts again after a power cut, until the WAL has left `source` in one rename.
+    fn replace_external_wal(&self, source: &Path) -> io::Result<()> {
+        WalDirectory::remove_files(&self.dir.join(WAL))?;
+        crash_point("swap-wal-emptied");
+        self.copy_wal(source, &self.dir)?;
+
+        self.remove_scratch()?;
+        move_durably(&source.join(WAL), &self.dir.join(SCRATCH))?;
+        self.remove_scratch()
+    }
+
+    /// Durably copies the WAL of the directory `from` to the directory `to`.
+    fn copy_wal(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _owner = act_as_owner(&self.dir)?;
+        let target = to.join(WAL);
+        DirBuilder::new().recursive(true).mode(0o700).create(&target)?;
+
+        for file in WalDirectory::files_in(&from.join(WAL))? {
+            let copy = target.join(file.file_name().unwrap_or_default());
+            fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all()).map_err(
+                |error| {
+                    io::Error::new(error.kind(), format!("cannot copy {}: {error}", file.display()))
+                },
+            )?;
+        }
+        sync_directory(&target)?;
+        sync_directory(to)
     }
 }
 
@@ -239,11 +296,14 @@ pub fn is_swapped(dir: &Path, name: &str) -> bool {
 
 /// A partition may be shared with other programs, and another user's directory cannot be moved.
 fn may_move_foreign(dir: &Path, name: &str) -> bool {
-    // Renaming `.` always fails, and the error is `EXDEV` if the paths are on different mounts.
-    let is_mount_point = rustix::fs::rename(dir.join("."), dir.join("../.")) == Err(Errno::XDEV);
     let owner = |metadata: fs::Metadata| metadata.uid();
-    !is_mount_point
+    !is_mount_point(dir)
         && fs::symlink_metadata(dir.join(name)).map(owner).ok() == fs::metadata(dir).map(owner).ok()
+}
+
+fn is_mount_point(dir: &Path) -> bool {
+    // Renaming `.` always fails, and the error is `EXDEV` if the paths are on different mounts.
+    rustix::fs::rename(dir.join("."), dir.join("../.")) == Err(Errno::XDEV)
 }
 
 /// Returns whether a swap leaves an entry of this name next to the data.

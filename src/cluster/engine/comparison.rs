@@ -2,13 +2,16 @@
 //! statements, and `state::conflict` acts on the result.
 
 use std::cell::Ref;
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Error, NodeId, Revision};
 use solder_raft_store::comparison::{Comparison, Report, Verdict};
 
+use super::state::Difference;
 use super::{Engine, EngineState};
+use crate::board::client_writes::ClientWrites;
 
 /// What a member says about its data. Both options are `None` if its store is damaged.
 #[derive(Deserialize, Serialize)]
@@ -21,17 +24,19 @@ pub(crate) struct DataStatement {
 impl Engine {
     pub(crate) fn data_statement(&self) -> DataStatement {
         let report = (!self.is_repairing()).then(|| self.comparison().report().clone());
-        DataStatement { member: self.id(), revision: self.state().recoverable_revision(), report }
+        DataStatement { member: self.id(), revision: self.recoverable_revision(), report }
     }
 
     pub(crate) fn receive_statement(&self, statement: DataStatement) {
         let DataStatement { member, revision, report } = statement;
         self.with_state(|state| {
             state.conflict.revisions.insert(member, revision);
+            let is_intact = report.is_some();
             match report.filter(|_| !state.is_repairing()) {
                 Some(report) => state.conflict.comparison.receive(member, report),
                 None => state.conflict.comparison.retain(|id| id != member),
             }
+            state.review_remembered(member, is_intact);
         });
     }
 
@@ -62,6 +67,14 @@ impl Engine {
         self.state().is_in_conflict()
     }
 
+    pub(crate) fn has_history_conflict(&self) -> bool {
+        self.state().has_history_conflict()
+    }
+
+    pub(crate) fn lasting_conflicts(&self) -> BTreeMap<NodeId, Difference> {
+        self.state().lasting_conflicts()
+    }
+
     pub(crate) fn is_deadlocked(&self) -> bool {
         self.state().is_deadlocked()
     }
@@ -72,6 +85,10 @@ impl Engine {
         if self.state().verdict() == Verdict::Trusted { Ok(()) } else { Err(Error::NotReady) }
     }
 
+    pub(crate) fn recoverable_revision(&self) -> Option<Revision> {
+        self.state().recoverable_revision()
+    }
+
     /// How much data this member and the members that it has heard from have. `None` stands for an
     /// unusable store.
     pub(crate) fn recoverable_revisions(&self) -> Vec<(NodeId, Option<Revision>)> {
@@ -79,5 +96,48 @@ impl Engine {
         let mut all = Vec::from_iter(state.conflict.revisions.clone());
         all.push((self.id(), state.recoverable_revision()));
         all
+    }
+
+    /// Returns the writes of a member's copy, unless they have changed since they were listed.
+    pub(crate) fn client_writes(&self, id: NodeId) -> Option<(Revision, ClientWrites)> {
+        let listing = self.state().conflict.writes.get(&id).cloned()?;
+        self.recoverable_revisions().contains(&(id, Some(listing.0))).then_some(listing)
+    }
+
+    /// Like `client_writes`, for another member that will ask again.
+    pub(crate) fn request_own_writes(&self) -> Option<(Revision, ClientWrites)> {
+        let listing = self.client_writes(self.id());
+        self.with_state(|state| state.conflict.is_listing_requested = listing.is_none());
+        listing
+    }
+
+    /// The usable copies whose writes are needed, but not known.
+    pub(crate) fn unlisted_copies(&self) -> Vec<NodeId> {
+        let is_requested = self.state().conflict.is_listing_requested;
+        if !self.is_in_conflict() && !is_requested {
+            return Vec::new();
+        }
+
+        let mut copies = self.recoverable_revisions();
+        copies.retain(|&(id, revision)| {
+            let is_needed = revision.is_some() && (self.is_in_conflict() || id == self.id());
+            is_needed && self.state().conflict.writes.get(&id).map(|(at, _)| *at) != revision
+        });
+        copies.into_iter().map(|(id, _)| id).collect()
+    }
+
+    pub(crate) fn record_writes(&self, id: NodeId, revision: Revision, writes: ClientWrites) {
+        self.with_state(|state| {
+            state.conflict.is_listing_requested &= id != state.id();
+            state.conflict.writes.insert(id, (revision, writes));
+        });
+    }
+
+    pub(crate) fn hides_keys(&self) -> bool {
+        self.state().conflict.hides_keys || self.member_table().users.is_enabled
+    }
+
+    pub(crate) fn set_hides_keys(&self, hides_keys: bool) {
+        self.with_state(|state| state.conflict.hides_keys = hides_keys);
     }
 }

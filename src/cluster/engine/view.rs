@@ -214,6 +214,11 @@ impl Engine {
         self.state().storage.progress.applied
     }
 
+    /// The index after the last entry that this member had when it started.
+    pub(crate) fn first_new_index(&self) -> Index {
+        self.state().storage.progress.replay_until
+    }
+
     /// While the WAL is being replayed, the applied index and the index that reads wait for.
     pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
         self.state().replay_progress()
@@ -330,7 +335,7 @@ impl Engine {
     }
 
     /// Advice on how a board without data can rejoin.
-    pub(crate) fn rejoin_advice(&self) -> &'static str {
+    pub(crate) fn rejoin_advice(&self) -> String {
         self.state().rejoin_advice()
     }
 

@@ -1,24 +1,31 @@
 //! Explains a conflict between the members' data, and how to end it with the least loss.
 //!
-//! No text blames a board, because Solder cannot tell which is wrong. All boards rank the copies
-//! by the same numbers, so they give the same advice.
+//! No text blames a board, because Solder cannot tell which is wrong. The advice names a copy
+//! only if that copy has every client write of all other copies. Otherwise the operator must choose.
+//! All boards compare the same lists, so they give the same advice.
 
-use std::collections::BTreeSet;
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::input::natural_order;
-use solder_base::types::NodeId;
+use solder_base::types::{NodeId, Revision};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DATA_CONFLICT;
 
 use super::Health;
+use crate::board::client_writes::ClientWrites;
 use crate::engine::Engine;
-use crate::remedy::{self, Card, Responders};
+use crate::remedy::{self, Card, RECOVER, Responders};
 
-/// A text lists at most this many boards.
+/// A text lists at most this many boards or keys.
 const LISTED_MAX: usize = 5;
 
 impl Health {
     pub(super) fn conflict_condition(&self) -> Option<Condition> {
+        self.describe_conflict(self.engine.hides_keys())
+    }
+
+    fn describe_conflict(&self, hides_keys: bool) -> Option<Condition> {
         let engine = &self.engine;
         // Once another board is recovered, the advice is to join that board.
         let is_decided =
@@ -27,17 +34,19 @@ impl Health {
             return None;
         }
 
-        let problem = describe_histories(engine).unwrap_or_else(|| describe_results(engine));
+        let problem = describe_problem(engine);
+        let copies = Copies::new(engine);
         let details = format!(
             "{problem}. {}. Solder keeps each copy, and this board rejects writes",
-            describe_copies(engine)
+            copies.describe(hides_keys)
         );
-        Some(DATA_CONFLICT.with(details, advice(engine)))
+        Some(DATA_CONFLICT.with(details, advice(engine, &copies)))
     }
 
     /// Logs the conflict when it begins, and when the advice changes. Called at each tick.
     pub(super) fn log_conflict(&self) {
-        let condition = self.conflict_condition();
+        let hides_keys = false;
+        let condition = self.describe_conflict(hides_keys);
         let fix = condition.as_ref().map(|condition| condition.fix.clone());
         let logged_fix = self.logged_conflict_fix.replace(fix);
         if let Some(condition) = condition
@@ -48,48 +57,111 @@ impl Health {
     }
 }
 
-fn describe_histories(engine: &Engine) -> Option<String> {
-    let node = engine.raft();
-    let conflict = node.history_conflicts().max_by_key(|conflict| conflict.peer_last.index)?;
-
+fn describe_problem(engine: &Engine) -> String {
     let own = engine.display_name(engine.id());
-    let peer = engine.display_name(conflict.peer);
-    Some(format!(
-        "{own} and {peer} have different writes, because a board has lost the end of its WAL"
-    ))
-}
-
-fn describe_results(engine: &Engine) -> String {
-    let own = engine.display_name(engine.id());
-    let others = list(engine.comparison().dissenters().map(|id| engine.display_name(id)));
-    format!(
-        "the data of {own} differs from the data of {others}, and no check shows which is right"
-    )
-}
-
-fn describe_copies(engine: &Engine) -> String {
-    let copies = engine.recoverable_revisions().into_iter().map(|(id, revision)| {
-        let name = engine.display_name(id);
-        match revision {
-            Some(revision) => format!("{name} has revision {revision}"),
-            None => format!("{name} has no usable database"),
-        }
-    });
-    list(copies)
-}
-
-fn list(items: impl Iterator<Item = String>) -> String {
-    let mut items = Vec::from_iter(items);
-    items.sort_by(|left, right| natural_order(left, right));
-    if items.len() > LISTED_MAX {
-        items.truncate(LISTED_MAX);
-        items.push("...".to_owned());
+    let others = list_boards(engine, rivals(engine));
+    if engine.has_history_conflict() {
+        format!(
+            "{own} and {others} have different writes, because a board has lost the end of its WAL"
+        )
+    } else {
+        format!(
+            "the data of {own} differs from the data of {others}, and no check shows which is right"
+        )
     }
-    items.join(", ")
 }
 
-fn advice(engine: &Engine) -> String {
-    let may_end_automatically = !engine.raft().has_history_conflict() && !engine.is_deadlocked();
+/// The members whose data differs from this member's data.
+fn rivals(engine: &Engine) -> BTreeSet<NodeId> {
+    let mut rivals = BTreeSet::from_iter(engine.lasting_conflicts().into_keys());
+    rivals.extend(engine.comparison().dissenters());
+    rivals
+}
+
+/// What this member knows of the copies, including its own.
+struct Copies<'a> {
+    engine: &'a Engine,
+    listed: BTreeMap<NodeId, (Revision, ClientWrites)>,
+    unusable: BTreeSet<NodeId>,
+    /// The members that may have writes of their own, but have not listed them. A member before
+    /// version 0.6 never does.
+    unheard: BTreeSet<NodeId>,
+}
+
+impl Copies<'_> {
+    fn new(engine: &Engine) -> Copies<'_> {
+        let links = engine.peer_links().into_iter();
+        let connected = links.filter(|link| link.disconnected_for.is_none()).map(|link| link.id);
+        let mut unheard = rivals(engine);
+        unheard.extend(connected.filter(|id| engine.is_voter(*id)));
+
+        let mut listed = BTreeMap::new();
+        let mut unusable = BTreeSet::new();
+        for (id, revision) in engine.recoverable_revisions() {
+            unheard.remove(&id);
+            match engine.client_writes(id) {
+                Some(listing) => _ = listed.insert(id, listing),
+                None if revision.is_none() => _ = unusable.insert(id),
+                None => _ = unheard.insert(id),
+            }
+        }
+        Copies { engine, listed, unusable, unheard }
+    }
+
+    /// The keys whose last write on this member is missing from another copy.
+    fn own_writes(&self, id: NodeId) -> Vec<&str> {
+        let (_, writes) = &self.listed[&id];
+        let missing = self.listed.values().map(|(_, other)| writes.missing_from(other));
+        missing.max_by_key(Vec::len).unwrap_or_default()
+    }
+
+    /// Returns a member whose copy lacks no write of another copy. Among several, the highest
+    /// revision and then the highest ID win.
+    fn complete(&self) -> Option<NodeId> {
+        let is_complete = |writes: &ClientWrites| {
+            self.listed.values().all(|(_, other)| other.missing_from(writes).is_empty())
+        };
+        let complete = self.listed.iter().filter(|(_, (_, writes))| is_complete(writes));
+        complete.max_by_key(|&(id, (revision, _))| (revision, id)).map(|(id, _)| *id)
+    }
+
+    fn describe(&self, hides_keys: bool) -> String {
+        let name = |id: &NodeId| self.engine.display_name(*id);
+        let mut facts = Vec::new();
+        for id in self.listed.keys().filter(|_| self.listed.len() > 1) {
+            let keys = self.own_writes(*id);
+            let shown = if hides_keys { "the log names them".to_owned() } else { list(&keys) };
+            facts.push(match keys.len() {
+                0 => format!("{} has no client writes that another board lacks", name(id)),
+                1 => format!("{} has 1 write that another board lacks ({shown})", name(id)),
+                count => {
+                    format!("{} has {count} writes that another board lacks ({shown})", name(id))
+                }
+            });
+        }
+        facts.extend(self.unusable.iter().map(|id| format!("{} has no usable database", name(id))));
+        facts.extend(
+            self.unheard.iter().map(|id| format!("{} has not listed its writes", name(id))),
+        );
+
+        facts.sort_by(|left, right| natural_order(left, right));
+        list(&facts)
+    }
+}
+
+fn list_boards(engine: &Engine, ids: BTreeSet<NodeId>) -> String {
+    let mut names = Vec::from_iter(ids.into_iter().map(|id| engine.display_name(id)));
+    names.sort_by(|left, right| natural_order(left, right));
+    list(&names)
+}
+
+fn list(items: &[impl Borrow<str>]) -> String {
+    let shown = items[..items.len().min(LISTED_MAX)].join(", ");
+    if items.len() > LISTED_MAX { shown + ", ..." } else { shown }
+}
+
+fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
+    let may_end_automatically = !engine.has_history_conflict() && !engine.is_deadlocked();
     let first_step = if may_end_automatically {
         "start any boards that are offline, and wait while the boards check their data. If this \
          persists, "
@@ -97,47 +169,26 @@ fn advice(engine: &Engine) -> String {
         ""
     };
 
-    let unheard = unheard_members(engine);
-    let (choice, best) = if unheard.is_empty() {
-        let best = engine.display_name(member_with_most_data(engine));
-        ("keep the copy with the most writes".to_owned(), best)
+    let choose_yourself = format!(
+        "compare the keys on each board with `solder get KEY --consistency s`, and choose a \
+         board. Stop Solder on all other boards. On the chosen board, {RECOVER}"
+    );
+    let choice = if !copies.unheard.is_empty() {
+        format!(
+            "make sure that {} is online, and wait until `solder status` names the board to keep. \
+             If it names none, {choose_yourself}",
+            list_boards(engine, copies.unheard.clone())
+        )
+    } else if let Some(best) = copies.complete() {
+        let best = engine.display_name(best);
+        format!(
+            "keep the copy that has all client writes: stop Solder on all boards except {best}, \
+             and {}",
+            remedy::choose(Card::Member, None, Responders::Survivor(&best))
+        )
     } else {
-        let choice = format!(
-            "wait until `solder status` names the board to keep, which needs the revision of {}. \
-             If it names none, run `solder endpoint status -w json` on each board, and choose the \
-             board with the highest revision",
-            list(unheard.into_iter().map(|id| engine.display_name(id)))
-        );
-        (choice, "that board".to_owned())
+        format!("no board has all writes, so {choose_yourself}")
     };
 
-    format!(
-        "{first_step}{choice}: stop Solder on all boards except {best}, and {}. Then, for each \
-         other board, move its data directory to a backup, and {}",
-        remedy::choose(Card::Member, None, Responders::Survivor(&best)),
-        engine.rejoin_advice()
-    )
-}
-
-/// The members that may have the most data, but have not reported their revision. A member that
-/// runs version 0.4 never does.
-fn unheard_members(engine: &Engine) -> BTreeSet<NodeId> {
-    let connected = engine.peer_links().into_iter().filter(|link| link.disconnected_for.is_none());
-    let mut unheard: BTreeSet<_> =
-        connected.map(|link| link.id).filter(|id| engine.is_voter(*id)).collect();
-    unheard.extend(engine.raft().history_conflicts().map(|conflict| conflict.peer));
-    unheard.extend(engine.comparison().dissenters());
-
-    for (id, _) in engine.recoverable_revisions() {
-        unheard.remove(&id);
-    }
-    unheard
-}
-
-/// The length of a log is no measure, because elections and restarts add entries too. The higher ID
-/// wins a tie.
-fn member_with_most_data(engine: &Engine) -> NodeId {
-    let revisions = engine.recoverable_revisions();
-    let best = revisions.into_iter().max_by_key(|&(id, revision)| (revision, id));
-    best.map_or(engine.id(), |(id, _)| id)
+    format!("{first_step}{choice}. Then, on each other board, {}", engine.rejoin_advice())
 }

@@ -177,9 +177,10 @@ fn explain_only_voter(engine: &Engine, voter: &str) -> String {
     if knows_newer_data {
         format!(
             "{problem}. {newest} has newer data, up to entry {last}. To keep the newer data, stop \
-             {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then \
-             join the other boards again with empty data directories",
-            remedy::choose(Card::Member, None, Responders::Survivor(&newest))
+             {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then, \
+             on each other board, {}",
+            remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
+            engine.rejoin_advice()
         )
     } else {
         format!(
@@ -201,8 +202,9 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
     let (last, newest) = newest_log(engine);
     let newest_data = format!("{newest} has the newest known data, up to entry {last}");
     let recovery = format!(
-        "stop the other boards and {}. Then join the other boards again with empty data directories",
-        remedy::choose(Card::Member, None, Responders::Survivor(&newest))
+        "stop the other boards and {}. Then, on each other board, {}",
+        remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
+        engine.rejoin_advice()
     );
 
     let needed = engine.membership().quorum_size();

@@ -80,6 +80,29 @@ impl Cluster {
         self.member.engine.identity().has_always_stamped
     }
 
+    /// Returns whether this is the first start of a member that has joined an existing cluster.
+    pub fn has_just_joined(&self) -> bool {
+        self.start_number() == 1 && self.member.engine.identity().founded_s == 0
+    }
+
+    pub fn applied_index(&self) -> u64 {
+        self.member.engine.applied_index().0
+    }
+
+    /// Returns whether the entry at `index`, which this member has once applied, was missing when
+    /// the member started. Only a cluster's sole voter can tell, because other members apply
+    /// entries before their own disk has them.
+    pub fn has_lost_entry(&self, index: u64) -> bool {
+        let engine = &self.member.engine;
+        let is_sole_voter = engine.membership().voters.iter().eq([&engine.id()]);
+        is_sole_voter && !engine.has_storage_failed() && index >= engine.first_new_index().0
+    }
+
+    /// Returns whether this member's storage has damage that is not repaired yet.
+    pub fn is_damaged(&self) -> bool {
+        self.member.health().damage_condition().is_some()
+    }
+
     /// The members that have started in this cluster.
     pub fn started_members(&self) -> Vec<StartedMember> {
         let engine = &self.member.engine;
@@ -251,7 +274,7 @@ impl Cluster {
 
     /// Returns whether another member has different committed entries.
     pub fn has_history_conflict(&self) -> bool {
-        self.member.engine.raft().has_history_conflict()
+        self.member.engine.has_history_conflict()
     }
 
     /// Waits until `has_history_conflict` differs from `known`.

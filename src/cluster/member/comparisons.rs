@@ -111,7 +111,7 @@ impl Member {
             if disputed_since.is_some() {
                 asked.extend(engine.voters());
                 asked.extend(sample(engine.membership().learners.iter().copied()));
-                asked.extend(sample(engine.raft().history_conflicts().map(|found| found.peer)));
+                asked.extend(sample(engine.lasting_conflicts().into_keys()));
                 asked.remove(&self.id());
             }
             join_all(asked.into_iter().map(|id| self.compare_with(id))).await;

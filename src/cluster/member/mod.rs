@@ -13,6 +13,7 @@ mod client_urls;
 mod cluster;
 mod compactor;
 mod comparisons;
+mod conflicts;
 mod credential_source;
 mod cut_off_learners;
 mod full_map;

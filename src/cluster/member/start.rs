@@ -45,6 +45,7 @@ impl OpenedMember {
         client_urls::initialize(&member);
         member.serve_absences();
         member.serve_comparisons();
+        member.serve_client_writes();
         member.serve_credentials();
         member.serve_links();
         member.serve_store_reports();
@@ -95,6 +96,7 @@ impl Member {
             .serve_peer_requests(|from, request| self.handle_peer_request(from, request))
             .or(self.engine.compute_checksums())
             .or(Box::pin(self.compare_data()))
+            .or(Box::pin(self.handle_conflicts()))
             .or(self.engine.watch_quota())
             .or(self.collect_limits())
             .or(self.recover_from_full_map())

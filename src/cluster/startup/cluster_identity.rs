@@ -34,7 +34,9 @@ use solder_base::types::{
 use solder_raft_store::snapshot::{SnapshotExtract, omitted_tokens};
 
 use super::token_ledger::TokenLedger;
+use crate::board::former_cluster::FormerCluster;
 use crate::board::ids::derive_id;
+use crate::board::record::FORMER_CLUSTER;
 use crate::engine::opened::OpenedMember;
 use crate::member::Member;
 
@@ -205,5 +207,20 @@ impl OpenedMember {
             }
             _ => BTreeSet::new(),
         }
+    }
+
+    /// The incarnations by which a backup can be recognized as one of this cluster's, although they
+    /// belong to no current member.
+    pub fn ancestor_incarnations(&self) -> BTreeSet<u64> {
+        let rows = self.store.members().unwrap_or_default();
+        let summary = ClusterSummary::new(self.store.cluster(), Index(0), &rows);
+        let row = summary.identity_row.unwrap_or_default();
+        let former = FORMER_CLUSTER.file(self.dir.path()).load_if_intact::<FormerCluster>();
+
+        let mut all = BTreeSet::from_iter(row.ancestors.into_keys().chain(row.founder));
+        all.extend(former.unwrap_or_default().members.iter().map(|member| member.incarnation));
+        all.retain(|id| ![0, self.identity.incarnation].contains(id));
+        all.retain(|id| summary.boards.iter().all(|board| board.incarnation != *id));
+        all
     }
 }

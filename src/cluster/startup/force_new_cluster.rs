@@ -3,10 +3,10 @@
 //!
 //! ```text
 //!   member.toml: becomes = NEW     the point of no return: every later start continues
+//!   past/rewinds grows, so that devices distrust their keys
 //!   all entries of the log are applied, committed or not, and flushed to the database
 //!   database: cluster NEW, this member its only voter, all others removed
 //!   access tokens move to NEW; invitations and pending device commands are deleted
-//!   the saved states of devices are marked as inherited
 //!   the log is removed, and a new one begins after the database's last entry
 //!   tls/: a new CA, if the cluster uses keys and this board does not have the old CA key
 //!   member.toml: cluster_id = NEW
@@ -15,19 +15,17 @@
 //! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any
 //! other cluster.
 
-use std::fs;
 use std::sync::Arc;
 
-use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{
     Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership,
-    NodeId, Payload, ProposalId, PutRequest, Revision,
+    NodeId, Payload, ProposalId, Revision,
 };
 use solder_peer::TlsIdentity;
 use solder_raft_store::replica::boot::{self, RecoveredLog};
 use solder_raft_store::snapshot::{self, SnapshotError};
 use solder_raft_store::store::{ApplyStatus, Backend, Lmdb, Store};
-use solder_raft_store::wal::{StoreCheckpoint, Wal};
+use solder_raft_store::wal::{StoreCheckpoint, Wal, WalDirectory};
 
 use super::cluster_identity::ClusterSummary;
 use super::founding::initial_identity;
@@ -40,8 +38,9 @@ use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore};
 use crate::board::options::Options;
-use crate::board::record::FORMER_CLUSTER;
+use crate::board::record::{self, FORMER_CLUSTER};
 use crate::engine::member_table::MemberTable;
+use crate::remedy::EMPTY_DATA_DIR;
 
 /// What `solder recover` changes in addition. `--force-new-cluster` behaves as in etcd: it keeps
 /// the revision, and all access tokens that operators have created.
@@ -112,6 +111,8 @@ fn convert(
 ) -> Result<Identity, OpenError> {
     let cluster = identity.converting_to.expect("the conversion has started");
     let (backend, mut store) = open_store(options, dir)?;
+    record::count_rewind(dir.path())
+        .map_err(|error| OpenError::io(dir.path(), "cannot be converted", error))?;
 
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
@@ -128,6 +129,10 @@ fn convert(
     let entries = entries_after(store.applied(), &commands);
     apply(&mut store, &*backend, entries)?;
 
+    record::CONFLICTS
+        .file(dir.path())
+        .remove()
+        .map_err(|error| OpenError::io(dir.path(), "cannot be converted", error.into()))?;
     create_wal(options, dir, identity.member, &store)?;
     let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
     log_conversion(cluster, &store, uses_board_keys);
@@ -146,7 +151,7 @@ fn record_former_cluster(dir: &DataDir, store: &Store, me: NodeId) -> Result<(),
 }
 
 /// The commands that move access tokens to the new cluster, and delete invitations, pending device
-/// commands and lost services. They also keep outputs with safety settings from resuming.
+/// commands and lost services.
 fn cleanup_commands(
     options: &Options,
     store: &Store,
@@ -165,7 +170,6 @@ fn cleanup_commands(
 
     if let Some(devices) = options.recovery.device_keys {
         commands.extend(drop_device_commands(store, devices)?);
-        commands.extend(mark_device_states(store, devices)?);
     }
     if let Some(recovery) = recovery {
         commands.extend(drop_lost_services(store, recovery)?);
@@ -209,8 +213,7 @@ fn log_conversion(cluster: ClusterId, store: &Store, uses_board_keys: bool) {
     };
     log::warn!(
         "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index \
-         {}, revision {}. Join the old cluster's boards again with empty data directories, using \
-         {join_method}",
+         {}, revision {}. On each other board, {EMPTY_DATA_DIR}. Then add it with {join_method}",
         store.applied().index,
         store.revision(),
     );
@@ -237,21 +240,6 @@ fn drop_device_commands(
         }
     }
     Ok(deletes)
-}
-
-/// Returns puts that mark the saved states of devices as inherited. The new quorum would otherwise
-/// end a failsafe, although whatever was going to switch the output off may be lost.
-fn mark_device_states(
-    store: &Store,
-    devices: &dyn DeviceKeys,
-) -> Result<Vec<Command>, SnapshotError> {
-    let mut puts = Vec::new();
-    for row in snapshot::read_prefix(store, devices.prefix())? {
-        if let Some(value) = devices.mark_inherited(&row.key, &row.value) {
-            puts.push(Command::Put(PutRequest { key: row.key, value, ..PutRequest::default() }));
-        }
-    }
-    Ok(puts)
 }
 
 /// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only
@@ -392,10 +380,8 @@ fn create_wal(
     store: &Store,
 ) -> Result<(), OpenError> {
     let path = dir.wal();
-    if_exists(fs::remove_dir_all(&path))
-        .map_err(|error| OpenError::io(&path, "cannot be removed", error))?;
-    sync_directory(dir.path())
-        .map_err(|error| OpenError::io(dir.path(), "cannot be synced", error))?;
+    WalDirectory::remove_files(&path)
+        .map_err(|error| OpenError::io(&path, "cannot be emptied", error))?;
 
     let wal_options = options.wal(store.cluster(), member);
     let disk = open_disk(&path)?;

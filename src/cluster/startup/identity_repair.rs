@@ -13,8 +13,7 @@ use std::error::Error;
 use std::path::Path;
 
 use solder_base::types::{ClusterId, Command, Index, NodeId, Payload, ProcessStart, StartHistory};
-use solder_raft_store::snapshot;
-use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
+use solder_raft_store::snapshot::{OfflineStore, Replay, open_offline};
 
 use crate::board::checksum_line::{Integrity, differs_by_one_bit};
 use crate::board::data_dir::{
@@ -111,30 +110,27 @@ struct DataOwner {
 }
 
 impl DataOwner {
-    /// Returns `None` unless both exist and belong to one cluster. The error is only logged.
+    /// Returns `None` unless both exist. The error is only logged.
     fn read(data_dir: &Path) -> Result<Option<DataOwner>, Box<dyn Error>> {
-        let Some(store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
-        let mut disk = WalDirectory::open_read_only(data_dir.join("wal"))?;
-        let applied = store.applied().index;
-        let catching_up = store.receive_mark().is_some();
-        let checkpoint = StoreCheckpoint { applied, catching_up, members: store.membership() };
-        let Some((header, log)) = wal::peek(&mut disk, checkpoint)? else { return Ok(None) };
-        if header.cluster != store.cluster() {
-            return Ok(None);
+        let Some(offline) = open_offline(data_dir, Replay::Nothing)? else { return Ok(None) };
+        let OfflineStore { store, member, unapplied, error } = offline;
+        if let Some(error) = error {
+            return Err(error.into());
         }
+        let Some(member) = member else { return Ok(None) };
 
         let member_table = MemberTable::new(&store.members()?);
-        let row = member_table.row(header.member).cloned().unwrap_or_default();
+        let row = member_table.row(member).cloned().unwrap_or_default();
         let mut owner = DataOwner {
-            cluster: header.cluster,
-            member: header.member,
+            cluster: store.cluster(),
+            member,
             name: row.name,
             incarnation: row.incarnation,
-            last_index: log.entries.last().map_or(applied, |entry| entry.index()),
+            last_index: unapplied.last().map_or(store.applied().index, |entry| entry.index()),
         };
 
         // What the member has said about itself is true even if the entry is not committed.
-        for entry in &log.entries {
+        for entry in &unapplied {
             if let Payload::Command { data, .. } = &entry.payload
                 && let Ok(Command::Publish { member, name, incarnation, .. }) =
                     Command::decode(data)

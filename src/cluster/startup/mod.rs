@@ -35,7 +35,7 @@ pub use self::inherited::InheritedTokens;
 pub use self::lineage::BackupRelation;
 pub use self::open::open_on;
 pub use self::open::{MemberIds, open};
-pub use self::predecessor::{Predecessor, replay_whole_wal};
+pub use self::predecessor::Predecessor;
 pub use self::restore::{RestoreConfig, SnapshotOrigin, restore};
 pub use self::token_ledger::{TokenLedger, TokenState};
 pub use self::unused_store::{StoreUse, find_store_use};

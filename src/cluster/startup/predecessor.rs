@@ -6,9 +6,7 @@ use std::path::Path;
 
 use solder_base::types::{ClusterId, EntryId, Membership, ROOT, Revision};
 use solder_peer::StoredCredentials;
-use solder_raft_store::snapshot::{self, InternalKey, InternalKeys, SnapshotError};
-use solder_raft_store::store::{ApplyStatus, Store};
-use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
+use solder_raft_store::snapshot::{InternalKey, InternalKeys, Replay, SnapshotError, open_offline};
 
 use super::cluster_identity::ClusterSummary;
 use super::inherited::InheritedTokens;
@@ -26,18 +24,17 @@ pub struct Predecessor {
     pub is_damaged: bool,
     /// If false, `inherited` is empty because the tokens are unreadable.
     pub knows_tokens: bool,
-    applied: EntryId,
+    pub applied: EntryId,
 }
 
 impl Predecessor {
     /// Reads the data directory of a stopped member. Returns `None` if it has no store.
     pub fn read(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
-        let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
+        let Some(offline) = open_offline(data_dir, Replay::All)? else { return Ok(None) };
 
-        // The mark is set while the store holds only part of a copy from another member. The users
-        // are still readable then, as they are if the WAL is damaged.
-        let is_complete = store.receive_mark().is_none()
-            && matches!(replay_whole_wal(&mut store, data_dir), Ok(true));
+        // The users are readable even if the store is incomplete.
+        let is_complete = offline.is_complete();
+        let store = offline.store;
         let cluster =
             ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
 
@@ -132,31 +129,4 @@ fn merge_entries<T: Clone + PartialEq>(
             ours.insert(name.clone(), entry.clone());
         }
     }
-}
-
-/// Applies the WAL of a stopped member in memory. Returns false if some entries do not fit.
-///
-/// A WAL records only later that an entry is committed. After a power cut, its last entries can
-/// therefore be acknowledged writes, which `snapshot::replay` alone leaves out.
-pub fn replay_whole_wal(store: &mut Store, data_dir: &Path) -> Result<bool, SnapshotError> {
-    let dir = data_dir.join("wal");
-    let flushed = store.applied().index;
-    let members = store.membership().clone();
-    if snapshot::replay(store, &dir)? {
-        return Ok(true);
-    }
-
-    let Ok(mut disk) = WalDirectory::open_read_only(&dir) else { return Ok(false) };
-    let checkpoint = StoreCheckpoint { applied: flushed, catching_up: false, members: &members };
-    let Some((_, recovered)) = wal::peek(&mut disk, checkpoint)? else { return Ok(false) };
-
-    let replayed = store.applied().index;
-    for entry in recovered.entries.iter().filter(|entry| entry.index() > replayed) {
-        while let ApplyStatus::Paused = store.apply(entry)? {
-            if store.pending_full() {
-                return Ok(false);
-            }
-        }
-    }
-    Ok(true)
 }

@@ -22,13 +22,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use solder_base::types::{Bytes, Revision, is_private};
-use solder_raft_store::snapshot::{self, SnapshotError};
+use solder_base::types::{Revision, is_private};
+use solder_raft_store::snapshot::{Replay, SnapshotError, open_offline};
 use solder_raft_store::store::{ReadError, RevRecord, SliceLimits, Store};
 
 use super::cluster_identity::ClusterSummary;
 use crate::board::DeviceKeys;
 use crate::board::data_dir::{is_known_file, member_name};
+use crate::board::device_keys::OwnSwitchDetector;
 
 /// Prefixes of the client-visible keys that Solder writes for discovery tokens.
 const DISCOVERY_TOKENS: &[u8] = b"/_etcd/tokens/";
@@ -73,24 +74,21 @@ pub fn find_store_use(
         return Ok(Some(StoreUse::Standalone(evidence)));
     }
 
-    let Some(mut store) = snapshot::open_read_only(data_dir)? else {
+    let Some(offline) = open_offline(data_dir, Replay::Committed)? else {
         // Power failed during the first start.
         return Ok(None);
     };
     // Hidden rows could make the store look unused, and damaged pages could crash LMDB.
-    store.check_now()?;
+    offline.store.check_once()?;
 
     let board = member_name(data_dir).unwrap_or_default();
     let own = OwnKeyFilter { token, board: &board, devices };
-    if let Some(found) = use_in_store(&store, own)? {
+    if let Some(found) = use_in_store(&offline.store, own)? {
         return Ok(Some(found));
     }
 
-    // The WAL can have changes that are not in the database yet.
-    let is_complete = snapshot::replay(&mut store, &data_dir.join("wal"))?;
-    if let Some(found) = use_in_store(&store, own)? {
-        return Ok(Some(found));
-    }
+    let is_complete = offline.is_complete();
+    let store = offline.into_store()?;
     // Entries that were not replayed may add a member.
     if !is_complete {
         return Ok(Some(StoreUse::OtherMembers));
@@ -152,12 +150,12 @@ fn count_client_leases(store: &Store) -> Result<usize, ReadError> {
 fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>, ReadError> {
     let (_, mut cursor) = store.export()?;
     let mut own_revisions = BTreeSet::from([INITIAL_REVISION]);
-    let mut switches = OwnSwitchDetector { devices: own.devices, last_acknowledgement: None };
+    let mut switches = OwnSwitchDetector::new(own.devices);
 
     loop {
         let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
-            let is_own_switch = switches.observe(record);
+            let is_own_switch = switches.observe(record).is_some();
             if !is_own_switch && let Some(evidence) = use_in_record(record, own) {
                 return Ok(Some(format!("{evidence} (revision {})", store.revision())));
             }
@@ -177,26 +175,6 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
         return Ok(None);
     }
     Ok(Some(format!("it may have held client keys before it was compacted (revision {latest})")))
-}
-
-/// Recognizes the device commands with which a board has switched its own output, as at a shutdown.
-/// The board writes the command's acknowledgement and then the command in one revision, which a
-/// client does not do.
-struct OwnSwitchDetector<'a> {
-    devices: &'a dyn DeviceKeys,
-    last_acknowledgement: Option<(Bytes, Revision)>,
-}
-
-impl OwnSwitchDetector<'_> {
-    /// Takes the next record of the history, and returns whether it is such a command.
-    fn observe(&mut self, record: &RevRecord) -> bool {
-        if self.devices.is_acknowledgement(&record.key) {
-            self.last_acknowledgement = Some((record.key.clone(), record.rev.main));
-        }
-
-        let Some(key) = self.devices.acknowledgement_of(&record.key) else { return false };
-        self.last_acknowledgement == Some((key, record.rev.main))
-    }
 }
 
 /// Describes the use that this record proves, or returns `None` for Solder's own keys.
@@ -229,7 +207,7 @@ fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
 /// Returns whether this board writes the key automatically, to describe its devices or services.
 fn is_self_description(key: &[u8], own: OwnKeyFilter<'_>) -> bool {
     let Some(service) = key.strip_prefix(SERVICES) else {
-        return own.devices.is_written_by(key, own.board);
+        return own.devices.author_of(key).is_some_and(|board| board == own.board);
     };
     let board = service.split(|byte| *byte == b'/').nth(1);
     board == Some(own.board.as_bytes())
@@ -250,8 +228,13 @@ mod tests {
             b"devices/"
         }
 
-        fn is_written_by(&self, key: &[u8], board: &str) -> bool {
-            key.strip_prefix(self.prefix()) == Some(board.as_bytes())
+        fn author_of(&self, key: &[u8]) -> Option<String> {
+            let board = str::from_utf8(key.strip_prefix(self.prefix())?).ok()?;
+            Some(board.to_owned())
+        }
+
+        fn is_client(&self, _: &[u8]) -> bool {
+            false
         }
 
         fn acknowledgement_of(&self, _: &[u8]) -> Option<Bytes> {
@@ -260,10 +243,6 @@ mod tests {
 
         fn is_acknowledgement(&self, _: &[u8]) -> bool {
             false
-        }
-
-        fn mark_inherited(&self, _: &[u8], _: &[u8]) -> Option<Bytes> {
-            None
         }
 
         fn switches_off(&self, _: &[u8]) -> bool {

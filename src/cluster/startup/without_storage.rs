@@ -10,11 +10,10 @@ use solder_base::types::{EntryId, Membership};
 use solder_raft_store::raft::InitialState;
 use solder_raft_store::replica::Replica;
 use solder_raft_store::replica::boot::BootState;
-use solder_raft_store::snapshot;
+use solder_raft_store::snapshot::{Replay, open_offline};
 use solder_raft_store::store::{Lmdb, Store, StoreOutline};
 
 use super::open::load_member_table;
-use super::predecessor::replay_whole_wal;
 use super::storage::without_users;
 use crate::board::data_dir::{DataDir, inspect_identity};
 use crate::board::identity::Identity;
@@ -128,10 +127,11 @@ fn read_stored_access(data_dir: &Path) -> Result<Option<Access>, Box<dyn Error>>
         return Ok(None);
     }
 
-    let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
-    if store.receive_mark().is_some() || !replay_whole_wal(&mut store, data_dir)? {
+    let Some(offline) = open_offline(data_dir, Replay::All)? else { return Ok(None) };
+    if !offline.unapplied.is_empty() {
         return Ok(None);
     }
+    let store = offline.into_store()?;
     Ok(Some((store.outline(), token_feed::read(&store)?)))
 }
 

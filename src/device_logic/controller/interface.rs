@@ -9,7 +9,7 @@ use super::cluster::{ClusterLink, GracePeriods, KeyCache, ReportCheck};
 use super::device::DeviceSpec;
 use super::driver::LeftOnOutputs;
 use super::output::{RestartCounts, Restarts};
-use super::saved::{Guards, SavedOutputs};
+use super::saved::{Guards, KnownOutputs, SavedOutputs};
 use crate::{BoardList, Control, DeviceName, InvalidCommand, Level, LineMode, Outcome};
 
 #[derive(Clone, Debug)]
@@ -19,6 +19,10 @@ pub struct Config {
     pub start_number: u64,
     /// No older version has used this data directory, so state without a stamp is inherited.
     pub has_always_stamped: bool,
+    /// How often the store in this data directory has been rewound. See `rewind`.
+    pub rewinds: u64,
+    /// The last result of `Controller::take_known_outputs` before this start.
+    pub known: KnownOutputs,
     /// The parts of `devices/<board>` that the controller does not derive from its devices.
     pub list: BoardList,
     pub devices: BTreeMap<String, DeviceSpec>,

@@ -31,7 +31,7 @@
 //! | `reload` | how a new config replaces devices |
 //!
 //! [`Controller`] passes events between them. Its methods are grouped by event, in `startup`,
-//! `sync`, `inputs`, `topics`, `commands`, `remote_commands`, `switching`, `reporting` and
+//! `rewind`, `sync`, `inputs`, `topics`, `commands`, `remote_commands`, `switching`, `reporting` and
 //! `reload`.
 //!
 //! The [crate's documentation](crate#terms) defines the terms.
@@ -49,6 +49,7 @@ mod publishing;
 mod reload;
 mod remote_commands;
 mod reporting;
+mod rewind;
 mod rules;
 mod saved;
 mod startup;
@@ -66,7 +67,7 @@ pub use self::cluster::{
 };
 use self::cluster::{ClusterLink, Freshness, KeyCache, SetPoints};
 use self::common::Deadlines;
-pub use self::common::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
+pub use self::common::{ANONYMOUS_CLIENT, STARTUP_CAUSE, is_automatic_cause};
 pub use self::conditions::WallClock;
 use self::conditions::{Readers, Readings};
 pub use self::device::{
@@ -82,8 +83,12 @@ pub use self::output::{
 use self::publishing::ReportPublisher;
 use self::reload::RetiredDevices;
 pub use self::reload::{Reconfiguration, Retirement};
+pub use self::rewind::Kept;
+use self::rewind::RewindState;
 use self::saved::Stamp;
-pub use self::saved::{Guard, Guards, OffOverride, SavedOutputs, SavedRules, SavedState};
+pub use self::saved::{
+    Guard, Guards, KnownOutputs, KnownState, OffOverride, SavedOutputs, SavedRules, SavedState,
+};
 use self::storage::{GuardFile, PendingReplies, RestartRecord, StateFiles};
 use crate::{DeviceName, KeyRow, Level, ListedLine};
 
@@ -102,6 +107,7 @@ pub struct Controller {
     state_files: StateFiles,
     guards: GuardFile,
     restart_record: RestartRecord,
+    rewind: RewindState,
     retired: RetiredDevices,
     replies: PendingReplies,
     is_stopping: bool,
@@ -121,8 +127,12 @@ impl Controller {
         local: SavedOutputs,
         durable: &SavedOutputs,
     ) -> Self {
-        let stamp =
-            Stamp::new(config.start_number, &config.list.incarnation, config.has_always_stamped);
+        let stamp = Stamp::new(
+            config.start_number,
+            &config.list.incarnation,
+            config.rewinds,
+            config.has_always_stamped,
+        );
         let mut controller = Controller {
             devices: Devices::default(),
             keys: KeyCache::default(),
@@ -135,6 +145,7 @@ impl Controller {
             state_files: StateFiles::new(stamp.clone(), durable, config.is_durable_file_lost),
             guards: GuardFile::new(&config, stamp.clone()),
             restart_record: RestartRecord::new(&config.restarts),
+            rewind: RewindState::default(),
             retired: RetiredDevices::default(),
             replies: PendingReplies::default(),
             is_stopping: false,

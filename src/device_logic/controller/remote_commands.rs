@@ -270,15 +270,7 @@ impl Controller {
             return false;
         }
 
-        // A command that was pending when a backup was made must not run after the restore.
-        match self
-            .devices
-            .get(name)
-            .and_then(|device| device.safe_level_if_inherited(&self.keys, &self.stamp))
-        {
-            Some(safe_level) => keys.action() == Some(Action::Level(safe_level)),
-            None => true,
-        }
+        !self.is_command_rewound(name)
     }
 
     /// Tells whether this command could end the output's `off for` or `off keep` early. A plain

@@ -33,9 +33,9 @@ impl Controller {
         self.retired.poll(devices, state_files, guards, timer);
 
         effects.extend(guards.poll(timer));
-        effects.extend(
-            state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer)),
-        );
+        let save = state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer));
+        self.rewind.has_news |= save.is_some();
+        effects.extend(save);
         effects.extend(publisher.poll_lease(devices, board, timer));
         effects.extend(publisher.poll_write(devices, guards, board, timer));
     }

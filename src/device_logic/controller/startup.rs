@@ -5,8 +5,8 @@
 //! of date, so `finish_startup` corrects the result after the first read from the cluster. Both
 //! also restore pulse counters, and the free lines that commands have turned into devices.
 //!
-//! `device::saving` chooses among the copies of an output's state, and handles state from a backup
-//! or an earlier installation.
+//! `device::saving` chooses among the copies of an output's state, and `rewind` handles a store that
+//! is older than what the board knew.
 
 use std::time::Duration;
 
@@ -31,15 +31,10 @@ impl Controller {
             }
         }
 
-        // The file in /run outlives the data directory.
-        files.retain(|_, file| self.stamp.is_own(&file.incarnation));
         for name in self.devices.names() {
             let file = files.remove(&name);
-            self.devices[&name].restore_number(
-                Duration::ZERO,
-                file.clone(),
-                self.keys.device(&name),
-            );
+            let own = self.own_state(&name, file.clone());
+            self.devices[&name].restore_number(Duration::ZERO, own, self.keys.device(&name));
             self.restore_output(&name, file);
         }
         self.observe_at_startup();
@@ -48,33 +43,33 @@ impl Controller {
     /// Restores one output from its keys and its entry in the state files.
     fn restore_output(&mut self, name: &str, file: Option<SavedState>) {
         // Until a reboot, the file that is never synced has everything that the lost file had.
+        let has_file =
+            file.as_ref().is_some_and(|file| self.stamp.is_from_directory(&file.incarnation));
         let is_lost =
-            self.config.is_durable_file_lost && file.is_none() && self.devices.resumes_level(name);
+            self.config.is_durable_file_lost && !has_file && self.devices.resumes_level(name);
+        let own = self.own_state(name, file);
 
         let device = &self.devices[name];
         let stored = device.stored_state(&self.keys);
-        if let Some(safe) = device.safe_level_if_inherited(&self.keys, &self.stamp) {
-            let mut state = stored.into_state();
-            if let Some(file) = file.filter(|file| file.version > state.version) {
-                state.off = file.off;
-                state.version = file.version;
+        if let Some(state) = self.state_after_rewind(name) {
+            let mut inherited = stored.into_state();
+            if let Some(own) = own.filter(|own| own.version > inherited.version) {
+                inherited.off = own.off;
+                inherited.version = own.version;
             }
-            self.restore_guard(name, &state);
+            self.restore_guard(name, &inherited);
+
+            let device = &mut self.devices[name];
             let keys = self.keys.device(name);
-            self.devices[name].restore_safe_level(
-                safe,
-                &state,
-                keys,
-                &self.stamp,
-                self.link.has_synced(),
-            );
+            let has_synced = self.link.has_synced();
+            device.restore_after_rewind(state, &inherited, keys, &self.stamp, has_synced);
             if is_lost {
-                self.devices[name].discard_level(keys, &self.stamp);
+                device.discard_level(keys, &self.stamp);
             }
             return;
         }
 
-        let mut newest = stored.or_newer(file, self.keys.device(name), &self.stamp);
+        let mut newest = stored.or_newer(own, self.keys.device(name), &self.stamp);
         let is_inverted = device.discard_if_inverted(&mut newest, &self.keys);
         self.restore_guard(name, newest.state());
 
@@ -111,8 +106,10 @@ impl Controller {
 
         for name in self.devices.names() {
             let is_new = !existing.contains(&name);
-            self.devices[&name].restore_number(now, None, self.keys.device(&name));
+            let own = self.own_state(&name, Some(self.devices[&name].saved().clone()));
+            self.devices[&name].restore_number(now, own, self.keys.device(&name));
             self.finish_output_startup(now, &name, is_new);
+            self.record_kept(&name);
         }
     }
 
@@ -139,6 +136,7 @@ impl Controller {
         }
         self.load_limit(name);
         self.update_readers(name);
+        let rewound = self.state_after_rewind(name);
 
         let device = &mut self.devices[name];
         let keys = self.keys.device(name);
@@ -150,9 +148,8 @@ impl Controller {
             output.resume_alarms(Some(&stored));
         }
 
-        if is_untouched && let Some(safe) = device.safe_level_if_inherited(&self.keys, &self.stamp)
-        {
-            device.restore_safe_level(safe, &stored, keys, &self.stamp, self.link.has_synced());
+        if is_untouched && let Some(state) = rewound {
+            device.restore_after_rewind(state, &stored, keys, &self.stamp, self.link.has_synced());
         } else if is_new || (is_newer && is_untouched) {
             device.restore(stored, keys, &self.stamp);
         } else if is_untouched && has_new_rules {

@@ -21,6 +21,7 @@ use super::common::{Deadlines, MAX_EVENT_AGE, Timing};
 use super::device::DeviceSpec;
 use super::interface::{BoardView, Effect};
 use super::output::Output;
+use super::rewind;
 use crate::{DeviceName, KeyPart, KeyRow, Level, parse_level};
 
 impl Controller {
@@ -64,6 +65,7 @@ impl Controller {
 
         self.replay_snapshot(now, rows, &previous_keys, timing);
         self.link.finish_sync();
+        self.rewind.has_news = true;
 
         self.publisher.retry_writes(&mut self.devices, &self.keys);
 
@@ -173,6 +175,7 @@ impl Controller {
         }
 
         let name = &device.name;
+        self.rewind.has_news |= rewind::is_recorded(&part);
         match part {
             KeyPart::Set => self.handle_set_key(now, name, Timing::Live),
             KeyPart::Press if row.tombstone => self.release_press(name),
@@ -188,6 +191,13 @@ impl Controller {
             | KeyPart::Schedule
             | KeyPart::Limit
             | KeyPart::Combine => {
+                // A limit may be this board's own write, but a rule is an operator's decision.
+                if part != KeyPart::Limit
+                    && let Some(output) = self.devices.output_mut(name)
+                {
+                    output.set_held(false);
+                }
+
                 // A rename deletes a key and puts another, and both must apply together.
                 let is_last_change = !changes_automation(later_rows, &device, row.rev.main);
                 if is_last_change {
@@ -287,6 +297,9 @@ impl Controller {
         }
 
         self.keys.mark_consumers_changed();
+        if !self.link.has_synced() {
+            self.update_hold(name);
+        }
 
         self.load_limit(name);
         let mut unread = BTreeSet::new();

@@ -146,7 +146,7 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
     former_peer::report_departure(shared, &stream, theirs);
 
     let mut ours = shared.greeting(theirs.from, Purpose::MemberList, None);
-    ours.refusal = if shared.local.former_incarnations.contains(&theirs.your_incarnation) {
+    ours.refusal = if shared.local.ancestor_incarnations.contains(&theirs.your_incarnation) {
         Some(PeerRejection::Restored)
     } else if shared.has_certificate(&stream) {
         greeting_check::check_anonymous(&ours, theirs)

@@ -58,6 +58,8 @@ pub(crate) struct LocalMember {
     pub(crate) incarnation: u64,
     /// If this board was restored from a backup, the incarnations of the old cluster's members.
     pub(crate) former_incarnations: BTreeSet<u64>,
+    /// See `Options::ancestor_incarnations`.
+    pub(crate) ancestor_incarnations: BTreeSet<u64>,
     /// Identifies the current run of this process.
     pub(crate) start: ProcessStart,
 }

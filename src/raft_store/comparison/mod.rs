@@ -177,6 +177,11 @@ impl Comparison {
         self.peers.iter().filter(|(_, peer)| peer.mismatch().is_some()).map(|(id, _)| *id)
     }
 
+    /// The members whose results differ, each with the first entry that is known to differ.
+    pub fn first_differences(&self) -> impl Iterator<Item = (NodeId, Index)> {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.differs_from?)))
+    }
+
     /// Returns whether another member is known to have the same results up to `index`.
     pub fn is_confirmed(&self, index: Index) -> bool {
         self.peers.values().any(|peer| peer.agrees_through >= index)

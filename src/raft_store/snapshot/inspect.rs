@@ -8,7 +8,7 @@ use std::path::Path;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, RangeAt, RangeRequest};
 
-use super::{Block, BlockReader, BlockSource as _, Head, SnapshotError, open_read_only};
+use super::{Block, BlockReader, BlockSource as _, Head, Replay, SnapshotError, open_offline};
 use crate::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
 /// The size of one read from the store.
@@ -37,7 +37,8 @@ pub(super) fn range_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord
 
 /// The number of keys that clients see in a data directory whose server does not run.
 pub fn count_keys(dir: &Path) -> Result<u64, SnapshotError> {
-    let Some(store) = open_read_only(dir)? else { return Ok(0) };
+    let Some(offline) = open_offline(dir, Replay::Nothing)? else { return Ok(0) };
+    let store = offline.store;
     store.check_once()?;
 
     let request =

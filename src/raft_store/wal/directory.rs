@@ -66,6 +66,35 @@ impl WalDirectory {
         Ok(WalDirectory { path, writable: false, files: BTreeMap::new() })
     }
 
+    /// Lists the WAL's files in `path`, including damaged and unfinished segments. The directory may
+    /// be the root of another disk, and have other files too.
+    pub fn files_in(path: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for entry in if_exists(fs::read_dir(path))?.into_iter().flatten() {
+            let entry = entry?;
+            let name = entry.file_name();
+            let Some((number, rest)) = name.to_str().and_then(|name| name.split_once('.')) else {
+                continue;
+            };
+
+            let is_known =
+                ["seg", "new", SET_ASIDE_EXTENSION].iter().any(|it| rest.starts_with(it));
+            if is_known && number.parse::<u32>().is_ok() && entry.file_type()?.is_file() {
+                files.push(entry.path());
+            }
+        }
+        Ok(files)
+    }
+
+    /// Durably deletes the WAL in `path`. The directory stays, because it may be a mount point or a
+    /// link.
+    pub fn remove_files(path: &Path) -> io::Result<()> {
+        for file in WalDirectory::files_in(path)? {
+            fs::remove_file(file)?;
+        }
+        if_exists(sync_directory(path)).map(drop)
+    }
+
     /// The file of a slot.
     pub fn path(&self, slot: Slot) -> PathBuf {
         self.path.join(format!("{slot}.seg"))

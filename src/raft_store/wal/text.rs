@@ -26,8 +26,6 @@ use super::record::Record;
 
 /// The maximum number of bytes shown of a key or value.
 const TEXT_BYTES_MAX: usize = 48;
-/// The maximum number of operations shown of a transaction's branch.
-const OPS_MAX: usize = 8;
 /// The number of bytes shown of a member's key or a board's identity, enough to tell them apart.
 const FINGERPRINT_BYTES: usize = 4;
 
@@ -250,7 +248,7 @@ fn write_txn(f: &mut fmt::Formatter<'_>, request: &TxnRequest) -> fmt::Result {
 
 fn write_branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
     f.write_str("[")?;
-    for (index, op) in ops.iter().take(OPS_MAX).enumerate() {
+    for (index, op) in ops.iter().enumerate() {
         if index > 0 {
             f.write_str(", ")?;
         }
@@ -258,14 +256,8 @@ fn write_branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
             TxnOp::Range(request) => write!(f, "range {}", range_text(&request.range))?,
             TxnOp::Put(request) => write_put(f, request)?,
             TxnOp::DeleteRange(request) => write_delete(f, request)?,
-            TxnOp::Txn(request) => {
-                write!(f, "txn of {}", request.success.len() + request.failure.len())?
-            }
+            TxnOp::Txn(request) => write_txn(f, request)?,
         }
-    }
-
-    if ops.len() > OPS_MAX {
-        write!(f, ", and {} more", ops.len() - OPS_MAX)?;
     }
     f.write_str("]")
 }
@@ -399,19 +391,16 @@ mod tests {
     }
 
     #[test]
-    fn a_long_transaction_is_shortened() {
+    fn a_transaction_shows_all_writes_at_any_depth() {
         let range = RangeRequest { range: KeyRange::single(b"r"), ..RangeRequest::default() };
-        let inner = TxnOp::Txn(Box::default());
-        let success = vec![TxnOp::Range(range), TxnOp::Put(put_request(b"k", "v")), inner];
-        let failure = vec![TxnOp::Put(put_request(b"k", "v")); OPS_MAX + 2];
-        let request = TxnRequest { success, failure, ..TxnRequest::default() };
+        let put = |key| vec![TxnOp::Put(put_request(key, "v"))];
+        let inner = TxnRequest { success: put(b"a"), failure: put(b"b"), ..TxnRequest::default() };
+        let success = vec![TxnOp::Range(range), TxnOp::Txn(Box::new(inner))];
+        let request = TxnRequest { success, ..TxnRequest::default() };
 
-        let line = line(Command::Txn(request).encode());
-
-        let start =
-            r#"txn 0 compares then [range "r", put "k" = "v", txn of 0] else [put "k" = "v", put"#;
-        assert!(line.starts_with(start), "{line}");
-        assert!(line.ends_with(r#"put "k" = "v", and 2 more]"#), "{line}");
+        let inner = r#"txn 0 compares then [put "a" = "v"] else [put "b" = "v"]"#;
+        let expected = format!(r#"txn 0 compares then [range "r", {inner}] else []"#);
+        assert_eq!(line(Command::Txn(request).encode()), expected);
     }
 
     #[test]

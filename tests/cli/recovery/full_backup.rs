@@ -10,8 +10,10 @@ use test_support::{Service, assert_contains, wait};
 
 use super::{
     discard_data_and_join, invite, restore_backup, save_backup, save_backup_with_flags,
-    start_board, start_cluster, stop_and_erase_data, value_of, wait_for_healthy_status,
+    start_board, start_cluster, start_joining_board, stop_and_erase_data, value_of,
+    wait_for_condition, wait_for_healthy_status,
 };
+use crate::cluster::Card;
 
 const DROP_IN: &str = "conf.d/nas.toml";
 const NAS: &str = "[services.nas]\nport = 445\ncheck = 'off'\n";
@@ -289,4 +291,50 @@ fn explains_a_directory_and_a_truncated_file() {
         assert_contains(&error, "truncated");
         assert_contains(&error, "use another backup");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_card_asks_before_it_discards_a_learner_or_joins_another_cluster() {
+    // The backup does not know the learner, which will create a new CA.
+    let hall = start_board("hall");
+    let early = save_backup_with_flags(&hall, "early", "--full");
+    let shed = start_joining_board(&hall, "shed", "");
+    let backup = set_up_and_save(&hall);
+    shed.cli().ok("put k newer");
+    erase_card(&hall);
+    hall.systemctl("restart");
+    wait_for_condition(&shed, "no-quorum");
+
+    let refusal = hall.cli().fails(["restore", &backup]);
+    assert_contains(&refusal, "`sudo solder recover` on shed");
+    assert_contains(&refusal, "--yes");
+    shed.cli().ok("recover --yes");
+
+    let stranger = start_board("attic");
+    let refusal = hall.cli().fails(["join", "--from-backup", &backup, &invite(&stranger)]);
+    assert_contains(&refusal, "hall would lose its rules");
+
+    hall.cli().ok(["join", "--from-backup", &early, &invite(&shed)]);
+    assert_eq!(value_of(&hall, "k"), "newer");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_voter_with_a_damaged_wal_asks_before_it_discards_its_learner() {
+    let [hall, shed] = start_cluster(["hall", "shed"]);
+    let backup = set_up_and_save(&hall);
+    hall.cli().ok("put k the-destroyed-write");
+    shed.cli().ok("put later 1");
+    hall.kill();
+    Card(hall.path("data")).destroy_in_wal("the-destroyed-write");
+    wait_for_condition(&shed, "no-quorum");
+
+    assert_contains(&hall.cli().fails(["restore", &backup]), "`sudo solder recover` on shed");
+    hall.systemctl("restart");
+    wait_for_condition(&hall, "storage-damaged");
+    assert_contains(&hall.cli().fails(["restore", &backup]), "`sudo solder recover` on shed");
+
+    hall.cli().ok(["restore", "--yes", &backup]);
+    assert_eq!(value_of(&hall, "k"), "saved");
 }

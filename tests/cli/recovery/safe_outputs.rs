@@ -1,7 +1,7 @@
 //! A backup may record that a pump was on. Restoring it weeks later must not start that pump.
 //!
 //! After a restore, an output with a safety setting (`failsafe` or `longest-on`) is switched off.
-//! Any other output resumes its level from the backup.
+//! Any other output resumes its level from the backup, unless it was off (see `rewinds`).
 //!
 //! The key `devices/BOARD/NAME` has a device's current value, and `devices/BOARD/NAME/set` has the
 //! last command for it. Each board is a real server under a simulated systemd.
@@ -10,6 +10,7 @@ use std::fs;
 
 use serde_json::json;
 use tempfile::TempDir;
+use test_support::files::file_names;
 use test_support::program::write_script;
 use test_support::{Service, assert_contains, wait};
 
@@ -39,7 +40,6 @@ impl Relays {
 
     /// Returns the config file's sections for all outputs.
     pub(super) fn config(&self) -> String {
-        let relay = self.dir.path().join("relay");
         let mut config = String::new();
         for (name, settings) in [
             ("lamp", ""),
@@ -49,10 +49,14 @@ impl Relays {
             ("plug", "failsafe = 'off'\nrun-at-startup = false"),
             ("valve", "longest-on = '1h'"),
         ] {
-            let command = format!("{} {name}", relay.display());
-            config += &format!("[devices.{name}]\ncommand = '{command}'\n{settings}\n");
+            config += &self.section(name, settings);
         }
         config
+    }
+
+    pub(super) fn section(&self, name: &str, settings: &str) -> String {
+        let relay = self.dir.path().join("relay");
+        format!("[devices.{name}]\ncommand = '{} {name}'\n{settings}\n", relay.display())
     }
 
     /// Returns each level that the output was switched to, one per line.
@@ -61,7 +65,7 @@ impl Relays {
     }
 
     pub(super) fn clear_history(&self) {
-        for output in SAFE_OUTPUTS.iter().chain(&["lamp"]) {
+        for output in file_names(self.dir.path()).iter().filter(|name| *name != "relay") {
             fs::write(self.dir.path().join(output), "").unwrap();
         }
     }
@@ -121,14 +125,15 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     let shed = start_board_with_config("shed", &relays.config());
     switch(&shed, &["lamp", "pump", "plug", "valve"], "on");
     let backup = save_backup(&shed, "backup");
-    switch(&shed, &["lamp"], "off");
-    shed.systemctl("stop");
-    // The board records its outputs' latest levels in this file: the lamp off, and the others on.
-    let latest_levels = fs::read(shed.path("data/devices.live")).unwrap();
 
     relays.clear_history();
     restore_backup(&shed, &backup);
     assert_only_the_lamp_resumes(&shed, &relays);
+
+    switch(&shed, &["pump", "plug"], "on");
+    switch(&shed, &["lamp"], "off");
+    shed.systemctl("stop");
+    let latest_levels = fs::read(shed.path("data/devices.live")).unwrap();
 
     // Under systemd, `devices.live` is outside the data directory and survives a restore. The
     // board must ignore the levels in it. Here the file is in the data directory, which

@@ -27,7 +27,7 @@ pub(crate) fn wait_for_advice(cluster: &Cluster, candidates: &[usize]) -> usize 
     keeper
 }
 
-fn status_text(cluster: &Cluster, member: usize) -> String {
+pub(crate) fn status_text(cluster: &Cluster, member: usize) -> String {
     let output = cluster.cli(member).run("status");
     Vec::from_iter(output.stdout.split_whitespace()).join(" ")
 }

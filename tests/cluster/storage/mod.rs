@@ -1,7 +1,7 @@
 //! Tests with real files: crashes, damage, full disks, large operations and the WAL tools.
 
 mod crash;
-mod damage;
+pub(super) mod damage;
 pub(crate) mod history;
 mod large_deletes;
 mod wal_files;

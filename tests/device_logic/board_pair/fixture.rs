@@ -148,6 +148,8 @@ impl BoardPair {
             board: ["hall", "shed"][board].to_owned(),
             // As on a board whose data directory an older version may have used.
             has_always_stamped: false,
+            rewinds: 0,
+            known: Default::default(),
             start_number: member.start_count,
             // The list of lines and devices that the board publishes in `devices/BOARD`.
             list: BoardList::default(),

@@ -119,6 +119,8 @@ impl World {
             // A stamp identifies the data directory from which state was saved. Older versions
             // wrote no stamp. With `false`, the controller accepts unstamped state as its own.
             has_always_stamped: false,
+            rewinds: 0,
+            known: Default::default(),
             start_number: board.epoch,
             list: BoardList::default(),
             devices: board.device_specs(),

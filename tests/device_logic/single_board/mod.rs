@@ -103,6 +103,8 @@ impl SingleBoard {
             board: "hall".to_owned(),
             // As on a board whose data directory an older version may have used.
             has_always_stamped: false,
+            rewinds: 0,
+            known: Default::default(),
             start_number: 1,
             list: BoardList { lines: vec![free_line], ..BoardList::default() },
             devices: self.devices.clone(),

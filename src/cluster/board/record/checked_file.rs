@@ -5,8 +5,9 @@
 //!   {"boiler":2915743041}                     the body: TOML in a `.toml` file, otherwise JSON
 //! ```
 
-use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -40,7 +41,7 @@ impl From<FileError> for io::Error {
     }
 }
 
-/// All changes are atomic and durable. The methods block.
+/// All changes are atomic and durable, except with `store_unsynced`. The methods block.
 ///
 /// A `.toml` file needs the methods that end in `_toml`. Choosing the format at run time would
 /// compile both formats for every type.
@@ -82,6 +83,26 @@ impl CheckedFile {
     pub fn store_toml(&self, value: &impl Serialize) -> Result<(), FileError> {
         let body = toml::to_string(value).map_err(io::Error::other);
         self.write(&body.map_err(|error| self.unwritable(error))?)
+    }
+
+    /// Overwrites the file in place, which costs no more than one write per 30 s however often it
+    /// changes. Truncating or renaming would make ext4 flush the file.
+    pub fn store_unsynced(&self, value: &impl Serialize) -> Result<(), FileError> {
+        let write = || {
+            let text = checksum_line::prepend(&(serde_json::to_string(value)? + "\n"));
+            ensure_dir(self.dir())?;
+            let mut options = OpenOptions::new();
+            options.write(true).create(true).truncate(false).mode(0o600);
+            options.open(&self.path)?.write_all(text.as_bytes())
+        };
+        write().map_err(|error| self.unwritable(error))
+    }
+
+    /// Reads what `store_unsynced` has written. The rest of a longer content may follow it.
+    pub fn load_unsynced<T: DeserializeOwned>(&self) -> Option<T> {
+        let bytes = fs::read(&self.path).ok()?;
+        let lines: Vec<_> = bytes.split_inclusive(|&byte| byte == b'\n').take(2).collect();
+        serde_json::from_str(&self.decode(&lines.concat()).ok()?).ok()
     }
 
     pub fn remove(&self) -> Result<(), FileError> {

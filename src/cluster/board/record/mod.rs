@@ -12,12 +12,14 @@
 //! | `member.toml`, keys, certificates | they can be rebuilt | see `certificates` |
 //! | `services.toml` | operators edit it, and each entry has a checksum | the entry is skipped and reported |
 //! | `devices.live` | it has a checksum, but is never synced | as after a reboot |
+//! | `past/outputs.json` | likewise | only the store says which outputs were off |
 //! | `past/DATE`, `past/service-health.jsonl` | logs, which switch nothing | an invalid line is skipped |
 
 mod check;
 mod checked_file;
 mod legacy;
 mod name;
+mod rewinds;
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -31,6 +33,7 @@ pub(crate) use self::check::check;
 pub(crate) use self::checked_file::RememberedFile;
 pub use self::checked_file::{CheckedFile, FileError};
 pub use self::name::BoardName;
+pub use self::rewinds::{count_rewind, rewinds};
 pub use super::checksum_line::prepend as with_checksum;
 
 pub const DIR: &str = "past";
@@ -63,10 +66,12 @@ kinds! {
     RESTORED = "past/restored", Member, Some("a repeated restore starts from the beginning");
     REMOVED = "past/removed.json", Member, Some("a purge warns as if the board were a member");
     REJECTED = "past/rejected", Member, None;
+    REWINDS = "past/rewinds", Member, None;
     RESTARTS = "past/*.restarts", Member, None;
 
     OUTPUTS = "devices.toml", Member, Some("outputs in doubt start at their safe level");
     COMPACTION = "db/compaction.toml", Member, Some("automatic compaction is delayed");
+    CONFLICTS = "db/conflicts.json", Member, Some("a conflict may go unnoticed for a while");
     FORMER_CLUSTER = "db/former-cluster.json", Member, Some("a split may go unnoticed");
     KEY_ORIGIN = "tls/origin.toml", Member, Some("a copied SD card may go unnoticed");
     FORMATION = "tls/formation.toml", Member, Some("the board does not found its cluster");

@@ -93,7 +93,7 @@ impl EngineState {
         let fix = format!(
             "if an operator raised the alarm, run `solder alarm disarm`. If that board runs a \
              version before 0.4, upgrade it, and it repairs itself. Otherwise, run `solder member \
-             remove {member}`, empty that board's data directory, and {}",
+             remove {member}`. Then, on that board, {}",
             self.rejoin_advice()
         );
 

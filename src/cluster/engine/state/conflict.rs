@@ -5,20 +5,27 @@
 //! rejects writes and linearizable reads. Serializable reads work, so that an operator can inspect
 //! each copy. A member that is outvoted is repaired like a damaged member.
 //!
+//! A conflict outlasts a restart in `db/conflicts.json`. The member would otherwise serve again for
+//! as long as the other member is offline.
+//!
 //! The outvoted member's old file stays in `db/data.mdb.damaged` until an operator deletes it. In a
 //! conflict, neither copy is replaced, because either may be the only one with an acknowledged
 //! write.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use solder_base::types::{AlarmKind, Error, NodeId, Revision};
+use serde::{Deserialize, Serialize};
+use solder_base::types::{AlarmKind, Error, Index, NodeId, Revision};
 use solder_raft_store::comparison::{Comparison, Verdict};
 use solder_raft_store::replica::{DigestScope, PeerMessage};
 use solder_raft_store::store::Store;
 
 use super::EngineState;
 use super::alarms::WHOLE_CLUSTER;
+use crate::board::client_writes::ClientWrites;
+use crate::board::record::CONFLICTS;
 use crate::threads::reports::AppliedReport;
 use crate::threads::store_thread::StoreJob;
 
@@ -26,11 +33,27 @@ use crate::threads::store_thread::StoreJob;
 /// never stops serving.
 const DISPUTE_GRACE: Duration = Duration::from_secs(2);
 
+/// How another member differs from this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Difference {
+    History,
+    /// The results differ from this entry on.
+    Results(Index),
+}
+
 #[derive(Default)]
 pub(crate) struct ConflictState {
     pub(crate) comparison: Comparison,
     /// The last `recoverable_revision` that each other member has reported.
     pub(crate) revisions: BTreeMap<NodeId, Option<Revision>>,
+    /// The conflicts from before the start, until their members have been compared again.
+    pub(crate) remembered: BTreeMap<NodeId, Difference>,
+    /// The writes of each copy, with the `recoverable_revision` at which they were listed.
+    pub(crate) writes: BTreeMap<NodeId, (Revision, ClientWrites)>,
+    /// Another member is waiting for this member's writes.
+    pub(crate) is_listing_requested: bool,
+    /// Some clients that may read the status may not read all keys.
+    pub(crate) hides_keys: bool,
     /// Counts the changes of this member's checksums.
     pub(crate) version: u64,
     /// Since when this member's data is in doubt.
@@ -39,12 +62,21 @@ pub(crate) struct ConflictState {
 }
 
 impl ConflictState {
-    pub(super) fn new(store: &Store) -> ConflictState {
+    pub(super) fn new(store: &Store, data_dir: &Path, now: Instant) -> ConflictState {
         let mut comparison = Comparison::default();
         if !store.is_damaged() && store.receive_mark().is_none() {
             comparison.record_applied(&[(store.applied(), store.state_hash())]);
         }
-        ConflictState { comparison, ..ConflictState::default() }
+
+        let saved: Vec<_> = CONFLICTS.file(data_dir).load_if_intact().unwrap_or_default();
+        let is_in_conflict = !saved.is_empty();
+        ConflictState {
+            comparison,
+            remembered: BTreeMap::from_iter(saved),
+            disputed_since: is_in_conflict.then_some(now),
+            is_in_conflict,
+            ..ConflictState::default()
+        }
     }
 }
 
@@ -53,11 +85,44 @@ impl EngineState {
         self.conflict.is_in_conflict
     }
 
+    pub(crate) fn has_history_conflict(&self) -> bool {
+        self.replica.node().has_history_conflict()
+            || self.conflict.remembered.values().any(|it| *it == Difference::History)
+    }
+
+    /// The members with which this member is in conflict. A mismatch only in the keys is left out,
+    /// because the alarm CORRUPT records it.
+    pub(crate) fn lasting_conflicts(&self) -> BTreeMap<NodeId, Difference> {
+        let mut conflicts = self.conflict.remembered.clone();
+        if self.is_in_conflict() {
+            for (peer, index) in self.conflict.comparison.first_differences() {
+                conflicts.entry(peer).or_insert(Difference::Results(index));
+            }
+        }
+        for conflict in self.replica.node().history_conflicts() {
+            conflicts.insert(conflict.peer, Difference::History);
+        }
+        conflicts
+    }
+
+    /// Forgets a remembered conflict once the statement of `peer` has replaced it with current
+    /// evidence. Raft has compared the histories before any statement arrives.
+    pub(crate) fn review_remembered(&mut self, peer: NodeId, is_intact: bool) {
+        let ConflictState { comparison, remembered, .. } = &mut self.conflict;
+        remembered.retain(|&id, difference| match *difference {
+            Difference::History => id != peer,
+            Difference::Results(index) => {
+                let is_known = !is_intact || comparison.dissenters().any(|other| other == id);
+                !comparison.is_confirmed(index) && (id != peer || !is_known)
+            }
+        });
+    }
+
     pub(crate) fn check_no_conflict(&self) -> Result<(), Error> {
         if !self.is_in_conflict() {
             return Ok(());
         }
-        if self.replica.node().has_history_conflict() {
+        if self.has_history_conflict() {
             return Err(Error::NoLeader);
         }
         // Clients try another member after `NotReady`, but give up after `Corrupt`.
@@ -71,7 +136,7 @@ impl EngineState {
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
-        self.conflict.comparison.verdict(self.leader(), self.replica.node().has_history_conflict())
+        self.conflict.comparison.verdict(self.leader(), self.has_history_conflict())
     }
 
     /// About the revision that `solder recover` would keep, because it applies the whole log. `None`
@@ -87,6 +152,7 @@ impl EngineState {
         let is_store_replaced = report.all_leases.is_some();
         if is_store_replaced {
             self.conflict.comparison = Comparison::default();
+            self.conflict.remembered.retain(|_, difference| *difference == Difference::History);
         }
         self.conflict.comparison.record_applied(&report.checksums);
         self.conflict.version += 1;
@@ -121,15 +187,17 @@ impl EngineState {
         let removed = &node.membership().removed;
         self.conflict.comparison.retain(|id| !removed.contains(&id));
         self.conflict.revisions.retain(|id, _| !removed.contains(id));
+        self.conflict.remembered.retain(|id, _| !removed.contains(id));
 
-        if node.has_history_conflict() || self.verdict() != Verdict::Trusted {
+        let is_certain = node.has_history_conflict() || !self.conflict.remembered.is_empty();
+        if is_certain || self.verdict() != Verdict::Trusted {
             if self.conflict.disputed_since.is_none() {
                 // A member may have lost or added writes since its last report.
                 self.conflict.revisions.clear();
+                self.conflict.writes.clear();
             }
             let since = *self.conflict.disputed_since.get_or_insert(now);
-            self.conflict.is_in_conflict =
-                node.has_history_conflict() || now - since >= DISPUTE_GRACE;
+            self.conflict.is_in_conflict |= is_certain || now - since >= DISPUTE_GRACE;
         } else {
             self.conflict.disputed_since = None;
             self.conflict.is_in_conflict = false;
@@ -147,7 +215,7 @@ impl EngineState {
             return;
         }
 
-        // After a restart, members find any other mismatch again immediately.
+        // Any other mismatch is remembered by the members that have it.
         let needs_alarm = self.conflict.comparison.differs_only_in_keys() && self.is_deadlocked();
         if needs_alarm && self.is_leader() && !self.has_alarm(AlarmKind::Corrupt) {
             self.raise_alarm(WHOLE_CLUSTER, AlarmKind::Corrupt);

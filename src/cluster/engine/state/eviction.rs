@@ -13,6 +13,7 @@ use solder_base::types::{NodeId, Revision};
 
 use super::EngineState;
 use crate::engine::FatalError;
+use crate::remedy::EMPTY_DATA_DIR;
 
 /// How long a removed member waits before it exits. etcd waits equally long: ten heartbeats of 100
 /// ms.
@@ -35,7 +36,7 @@ impl EngineState {
         let me = self.id();
         let error = FatalError::removal(format!(
             "member {me} was removed from the cluster, according to member {peer}. To bring this \
-             board back, empty its data directory (including tls/), and {}",
+             board back, {}",
             self.rejoin_advice()
         ));
         self.peers.removal = Some(Removal { noticed_at: Instant::now(), error });
@@ -104,14 +105,13 @@ impl EngineState {
         FatalError::rejection(format!(
             "member {me} has already been bootstrapped with different data, according to member \
              {peer}. This board has lost the record of its votes, so it must not rejoin under its \
-             old ID. Run `solder member remove {me}`. Then empty this board's data directory \
-             (including tls/), and {}",
+             old ID. Run `solder member remove {me}`. Then, on this board, {}",
             self.rejoin_advice()
         ))
     }
 
-    /// Advice on how a board without data can rejoin, for error messages.
-    pub(crate) fn rejoin_advice(&self) -> &'static str {
+    /// Advice on how a board can rejoin without its data, for error messages.
+    pub(crate) fn rejoin_advice(&self) -> String {
         // A cluster whose boards have their own TLS keys admits them only by invitation. The member
         // table normally shows that. A board that never reached the others has only its options to
         // go by.
@@ -119,10 +119,15 @@ impl EngineState {
             !self.member_table.has_other_rows(self.id()) && self.options.membership.uses_board_keys;
 
         if is_newly_invited || self.member_table.uses_board_keys() {
-            "start it with a URL from `solder invite` (if Solder runs as a service, \
-             `sudo solder join --fresh` does both)"
+            format!(
+                "run `sudo solder join --fresh` with a URL from `solder invite`. Without the \
+                 service, {EMPTY_DATA_DIR}, and start it with that URL"
+            )
         } else {
-            "add it with `solder member add` and start it with --initial-cluster-state existing"
+            format!(
+                "{EMPTY_DATA_DIR}. Add it with `solder member add`, and start it with \
+                 --initial-cluster-state existing"
+            )
         }
     }
 }

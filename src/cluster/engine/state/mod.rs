@@ -60,6 +60,7 @@ use solder_raft_store::store::Store;
 use self::alarms::AlarmState;
 use self::autopilot::AutopilotState;
 use self::conflict::ConflictState;
+pub(crate) use self::conflict::Difference;
 pub(super) use self::names::command_name;
 use self::peers::PeerState;
 use self::requests::{RequestWaiter, Requests};
@@ -179,7 +180,7 @@ impl EngineState {
             peers: PeerState::new(node.membership().clone(), now),
             autopilot: AutopilotState::new(node.membership().voters.contains(&node.id())),
             alarms: AlarmState::new(store.alarms().collect()),
-            conflict: ConflictState::new(store),
+            conflict: ConflictState::new(store, &options.data_dir, now),
             metrics,
             inbox: EngineInput::default(),
             outbox: Outbox::default(),

@@ -214,10 +214,10 @@ impl Joining {
             candidates.iter().take(LOGGED_URLS_MAX).map(PeerUrl::to_string).collect();
         log::warn!(
             "{problem} for {} s, trying {}. Check that those members are running and reachable. If \
-             this board has been removed, move its data directory to a backup and start it with a \
-             URL from `solder invite` on a member",
+             this board has been removed, {}",
             outage.since.elapsed().as_secs(),
-            urls.join(", ")
+            urls.join(", "),
+            self.engine.rejoin_advice()
         );
     }
 

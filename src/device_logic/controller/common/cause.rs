@@ -37,6 +37,8 @@ pub(crate) enum Cause {
     RestartLoop,
     Shutdown,
     Reload,
+    /// The output was off before its store was rewound.
+    Rewind,
 }
 
 impl Cause {
@@ -60,6 +62,7 @@ impl Cause {
             Cause::RestartLoop => "the restart protection".to_owned(),
             Cause::Shutdown => "shutdown".to_owned(),
             Cause::Reload => "a reload of the config".to_owned(),
+            Cause::Rewind => "a recovery of the store".to_owned(),
         }
     }
 
@@ -77,6 +80,28 @@ impl Cause {
             other => other.name(),
         }
     }
+}
+
+/// Tells whether a result of [`Cause::name`] stands for the board's own decision, and not for a
+/// client. A press of a button counts as the board's decision.
+pub fn is_automatic_cause(name: &str) -> bool {
+    const PREFIXES: [&str; 5] =
+        [WIRE_PREFIX, "threshold on ", "rule ", "interlock with ", "the pause or removal of "];
+    let others = [
+        Cause::Start(None),
+        Cause::Automation(KeyPart::Schedule),
+        Cause::AutomationEnded,
+        Cause::Deadline,
+        Cause::Limit,
+        Cause::Rest,
+        Cause::NoCatchUp,
+        Cause::RestartLoop,
+        Cause::Shutdown,
+        Cause::Reload,
+        Cause::Rewind,
+    ];
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || others.iter().any(|cause| cause.name() == name)
 }
 
 /// A cause that was read back from the key `reason`, as far as decisions depend on it.

@@ -6,7 +6,7 @@ mod note;
 mod observation;
 mod timer;
 
-pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
+pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE, is_automatic_cause};
 pub(super) use self::cause::{Cause, Delay, Demand, StoredCause};
 pub(super) use self::note::Note;
 pub(super) use self::observation::{CounterEpoch, MAX_EVENT_AGE, Observation, Origin, Timing};

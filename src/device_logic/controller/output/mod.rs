@@ -69,6 +69,8 @@ pub(crate) struct Output {
     retired: Option<RetiredOutput>,
     /// The process is about to exit.
     is_stopping: bool,
+    /// After a rewind, only a rule that is seen to change may switch the output on.
+    is_held: bool,
     attempt: Option<Attempt>,
     replies: Replies,
     driver: DriverState,
@@ -103,6 +105,7 @@ impl Output {
             interlock: InterlockState::default(),
             retired: None,
             is_stopping: false,
+            is_held: false,
             attempt: None,
             replies: Replies::default(),
             driver: DriverState::new(is_program),

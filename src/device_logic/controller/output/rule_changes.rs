@@ -65,9 +65,20 @@ impl Output {
 
         let is_withdrawn = is_withdrawn && !self.bugs.has(Bug::WithdrawalSwitchesOn);
         if is_withdrawn && changes.is_empty() && !was_on && self.rules.wants_on() {
-            self.stay_off_after_withdrawal(now);
+            // Removing or pausing a rule never switches an output on.
+            self.stay_off(now, Cause::AutomationEnded);
             return;
         }
+
+        let has_just_changed = changes.iter().any(|change| {
+            change.level.is_on() && matches!(change.origin, Origin::Live | Origin::Timely)
+        });
+        self.is_held &= !was_on && !has_just_changed;
+        if self.is_held() && self.rules.wants_on() {
+            self.stay_off(now, Cause::Rewind);
+            return;
+        }
+
         if let Some(demand) = running
             && !self.rules.wants_on()
             && let Some(stop) = changes.iter().rfind(|change| !change.level.is_on())
@@ -102,12 +113,19 @@ impl Output {
         self.rules.result().filter(|_| is_running).cloned()
     }
 
-    /// Removing or pausing a rule never switches an output on. If the other rules would do that,
-    /// the output continues as after a plain "off".
-    fn stay_off_after_withdrawal(&mut self, now: Duration) {
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held && !self.is_commanded()
+    }
+
+    pub(crate) fn set_held(&mut self, is_held: bool) {
+        self.is_held = is_held;
+    }
+
+    /// Lets the output continue as after a plain "off", although its rules want it on.
+    fn stay_off(&mut self, now: Duration, cause: Cause) {
         self.decisions += 1;
         if self.safety.block().is_none() && self.manual.current().is_none() {
-            self.manual.fall_back_to(Demand::off(Cause::AutomationEnded));
+            self.manual.fall_back_to(Demand::off(cause));
             self.manual.hold_base(now);
         }
     }

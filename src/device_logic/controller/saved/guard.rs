@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Level;
 
-/// The guard is missing, has recorded no version yet, or comes from another data directory.
+/// The guard is missing, has recorded no version yet, or has another `Stamp`.
 pub(crate) const NO_VERSION: u64 = 0;
 
 /// Stands for a limit that is lost or cannot be relied on. It does not parse, so it is tripped.
@@ -49,14 +49,14 @@ pub struct Guard {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
     pub limit_revision: i64,
-    /// The limit comes from another data directory, and the cluster may not have it yet.
+    /// The limit is from before a rewind, and the cluster may not have it yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_limit_carried: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub off: Option<OffOverride>,
     /// The output's `SavedState::version` when `off` was set or cleared.
     pub version: u64,
-    /// The ID of the data directory. Revisions and versions from another are meaningless.
+    /// The `Stamp` of the store. Revisions and versions from another store are meaningless.
     pub incarnation: String,
     /// The name by which the limit refers to this board. It is empty before version 0.4.0.
     pub board: String,

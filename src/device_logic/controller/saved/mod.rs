@@ -4,6 +4,7 @@
 //! written. `guard` has the format of the guard file.
 
 mod guard;
+mod known;
 mod stamp;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::guard::{Guard, Guards, OffOverride};
 pub(super) use self::guard::{NO_VERSION, UNREADABLE_LIMIT};
+pub use self::known::{KnownOutputs, KnownState};
 pub(super) use self::stamp::Stamp;
 use crate::report::is_zero;
 use crate::{Level, Number, Shared};
@@ -32,7 +34,7 @@ pub struct SavedState {
     pub seen: i64,
     /// Increases with each change. It is 0 in files written by early 0.2.0, which lack this field.
     pub version: u64,
-    /// The data directory from which an output's state was saved. See `inherited`.
+    /// The `Stamp` of the store for which an output's state was saved.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
     /// The revision of `set` that this write has claimed: the board has taken that command, and

@@ -1,4 +1,7 @@
-//! Stamps a saved state with its data directory and a version, so that its copies can be compared.
+//! Stamps a saved state with its store and a version, so that its copies can be compared.
+//!
+//! A store is identified by the random ID of its data directory. After a rewind within the same
+//! directory, the number of rewinds follows, as in `5d1c0b7e-2`.
 
 use super::SavedState;
 
@@ -8,7 +11,7 @@ const EPOCH_BITS: u32 = 32;
 /// Keeps versions within the signed integers of TOML.
 const EPOCH_MAX: u64 = 1 << 30;
 
-/// Identifies this start of the board and its data directory.
+/// Identifies this start of the board and its store.
 #[derive(Clone, Default)]
 pub(crate) struct Stamp {
     start_number: u64,
@@ -18,8 +21,17 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    pub(crate) fn new(start_number: u64, incarnation: &str, has_always_stamped: bool) -> Stamp {
-        Stamp { start_number, incarnation: incarnation.to_owned(), has_always_stamped }
+    pub(crate) fn new(
+        start_number: u64,
+        directory: &str,
+        rewinds: u64,
+        has_always_stamped: bool,
+    ) -> Stamp {
+        let incarnation = match rewinds {
+            0 => directory.to_owned(),
+            _ => format!("{directory}-{rewinds}"),
+        };
+        Stamp { start_number, incarnation, has_always_stamped }
     }
 
     pub(crate) fn incarnation(&self) -> &str {
@@ -37,9 +49,21 @@ impl Stamp {
         next << EPOCH_BITS
     }
 
-    /// Returns whether state with this stamp was saved from this board's current data directory.
+    /// Returns whether state with this stamp was saved since the last rewind.
     pub(crate) fn is_own(&self, incarnation: &str) -> bool {
-        incarnation == self.incarnation || (incarnation.is_empty() && !self.has_always_stamped)
+        self.or_directory(incarnation) == self.incarnation
+    }
+
+    /// Returns whether state with this stamp was saved from the current data directory. Its version
+    /// can then be compared with this board's versions.
+    pub(crate) fn is_from_directory(&self, incarnation: &str) -> bool {
+        directory(self.or_directory(incarnation)) == directory(&self.incarnation)
+    }
+
+    /// Gives the state of older versions the stamp that it would have today.
+    fn or_directory<'a>(&'a self, incarnation: &'a str) -> &'a str {
+        let is_unstamped = incarnation.is_empty() && !self.has_always_stamped;
+        if is_unstamped { directory(&self.incarnation) } else { incarnation }
     }
 
     /// Stamps a state, and gives it the next version or the first version of a new epoch.
@@ -51,6 +75,10 @@ impl Stamp {
         };
         saved.incarnation.clone_from(&self.incarnation);
     }
+}
+
+fn directory(incarnation: &str) -> &str {
+    incarnation.split_once('-').map_or(incarnation, |(directory, _)| directory)
 }
 
 impl SavedState {

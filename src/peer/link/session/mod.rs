@@ -158,6 +158,7 @@ mod tests {
             id: NodeId(1),
             incarnation: 1,
             former_incarnations: Default::default(),
+            ancestor_incarnations: Default::default(),
             start: ProcessStart::NONE,
         };
         let executor = Rc::new(LocalExecutor::new());

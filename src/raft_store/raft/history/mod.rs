@@ -9,8 +9,8 @@
 //! leader, so it serves no linearizable reads and accepts no store transfer. Its next report stops
 //! the peer too, because either side may lack acknowledged writes.
 //!
-//! An operator decides which history to keep. A conflict lasts as long as the process that found
-//! it. Nothing is written to disk, because the same data causes the same conflict after a restart.
+//! An operator decides which history to keep. After a restart, the same data causes the same
+//! conflict once the peer connects. Until then, the caller must remember the conflict.
 //!
 //! Version 0.4 sends no reports, so only the IDs in its Appends are compared.
 
@@ -77,6 +77,11 @@ impl Node {
     /// The lineage that a peer has last reported.
     pub(crate) fn lineage_of(&self, peer: NodeId) -> Lineage {
         self.histories.reports.get(&peer).map(|report| report.lineage.clone()).unwrap_or_default()
+    }
+
+    /// The entries after `index` that are still in the log, whether they are committed or not.
+    pub fn entries_after(&self, index: Index) -> Vec<Entry> {
+        self.log.slice(index.max(self.log.before().index).next(), u64::MAX)
     }
 
     pub fn history_conflicts(&self) -> impl Iterator<Item = HistoryConflict> {

@@ -82,7 +82,7 @@ impl Store {
     }
 
     /// Like `check_now`, unless the store `was_checked`. Reading a damaged page could crash LMDB.
-    pub(crate) fn check_once(&self) -> Result<(), StoreError> {
+    pub fn check_once(&self) -> Result<(), StoreError> {
         if self.was_checked() { Ok(()) } else { self.check_now() }
     }
 

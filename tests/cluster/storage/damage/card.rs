@@ -13,7 +13,7 @@ pub(super) const BLOCK_BYTES: usize = 4096;
 pub(super) type Image = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The data directory of one board.
-pub(super) struct Card(pub(super) PathBuf);
+pub(crate) struct Card(pub(crate) PathBuf);
 
 impl Card {
     pub(super) fn database(&self) -> PathBuf {
@@ -54,8 +54,19 @@ impl Card {
 
     /// Overwrites each copy of `text` in the WAL, which no checksum can undo.
     #[track_caller]
-    pub(super) fn destroy_in_wal(&self, text: &str) {
+    pub(crate) fn destroy_in_wal(&self, text: &str) {
         replace_text(&self.wal_segments(), text, &vec![b'?'; text.len()]);
+    }
+
+    /// Drops the end of the WAL, from the first block that has `text`.
+    pub(crate) fn drop_from_wal(&self, text: &str) {
+        for segment in self.wal_segments() {
+            if let Some(offset) = find(&segment, text).first() {
+                let start = offset - offset % BLOCK_BYTES;
+                let end = fs::metadata(&segment).unwrap().len() as usize;
+                overwrite(&segment, start, &vec![0; end - start]);
+            }
+        }
     }
 
     /// Hides the last rows of the database's page with `text`. No row's checksum reveals that.

@@ -89,6 +89,10 @@ fn assert_only_devices_work(server: &Server, cause: &str) {
 fn a_single_board_runs_its_devices_without_its_wal() {
     let mut server = new_board().started();
     set_up_devices(&server);
+    // Without `member.toml`, only this file identifies the member. It is saved in the background.
+    wait::until("the access rules are saved", || {
+        server.data_dir().join("past/saved-access").exists()
+    });
     server.cli().ok("put alarm only-in-the-wal");
     cut_power(&mut server);
     let card = Card(server.data_dir());

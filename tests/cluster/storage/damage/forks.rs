@@ -1,14 +1,11 @@
 //! A quorum loses its last writes, which another board still has. No board may serve as if nothing
 //! had happened, and the printed advice must keep those writes.
 
-use std::fs;
+use test_support::{Cluster, assert_contains, require, wait};
 
-use test_support::{Cluster, require, wait};
-
-use super::card::{self, BLOCK_BYTES};
 use super::devices::wait_for_heater;
 use super::fixture::{card_of, read_local};
-use crate::cluster::helpers::conflicts::{follow_advice, wait_for_advice};
+use crate::cluster::helpers::conflicts::{follow_advice, status_text, wait_for_advice};
 use crate::cluster::helpers::{local_value, wait_for_local_value};
 use crate::devices::fixture::{cut_power, install_recording_relay, recorded_levels, set_config};
 
@@ -43,13 +40,7 @@ fn write_late_keys(cluster: &Cluster) {
 /// Cuts the power of a board whose SD card has not stored the late keys.
 fn lose_late_keys(cluster: &mut Cluster, member: usize) {
     cluster.kill(member);
-    for segment in card_of(cluster, member).wal_segments() {
-        if let Some(offset) = card::find(&segment, FIRST_LATE_KEY).first() {
-            let start = offset - offset % BLOCK_BYTES;
-            let end = fs::metadata(&segment).unwrap().len() as usize;
-            card::overwrite(&segment, start, &vec![0; end - start]);
-        }
-    }
+    card_of(cluster, member).drop_from_wal(FIRST_LATE_KEY);
 }
 
 #[track_caller]
@@ -62,6 +53,26 @@ fn assert_advice_keeps_late_keys(cluster: &mut Cluster, intact: usize) {
         }
     }
     assert_eq!(read_local(cluster.address(intact), "late/").unwrap().len(), LATE_WRITES);
+
+    let rejoined = follow_advice(cluster, intact);
+    assert_eq!(read_local(cluster.address(rejoined), "late/").unwrap().len(), LATE_WRITES);
+}
+
+/// The other copies have the key `door`, so only the operator can choose.
+#[track_caller]
+fn assert_advice_shows_both_copies(cluster: &mut Cluster, intact: usize) {
+    for member in cluster.all() {
+        let status = wait::until_ok(wait::TIMEOUT, || {
+            let status = status_text(cluster, member);
+            if status.contains("no board has all writes") { Ok(status) } else { Err(status) }
+        });
+        assert_contains(
+            &status,
+            &format!(r#"m{intact} has 10 writes that another board lacks ("late/9""#),
+        );
+        assert_contains(&status, r#"m0 has 1 write that another board lacks ("door")"#);
+        assert!(!status.contains("recover` on"), "{status}");
+    }
 
     let rejoined = follow_advice(cluster, intact);
     assert_eq!(read_local(cluster.address(rejoined), "late/").unwrap().len(), LATE_WRITES);
@@ -89,27 +100,34 @@ fn learner_keeps_the_writes_that_the_only_voter_has_lost_and_stops_its_pump() {
 
 #[test]
 #[ignore = "slow"]
-fn a_voter_that_has_lost_an_off_command_does_not_delay_its_failsafe() {
+fn a_conflict_stops_a_heater_immediately_and_outlasts_a_restart() {
     let mut cluster = start_two_boards();
     cluster.stop(VOTER);
     install_recording_relay(cluster.server(VOTER));
     set_config(cluster.server_mut(VOTER), HEATER);
     cluster.spawn(VOTER);
-    cluster.cli(LEARNER).retry("gpio set m0/heater on");
     write_late_keys(&cluster);
-    cluster.cli(LEARNER).retry("gpio set m0/heater off");
 
     cluster.stop(LEARNER);
     cut_power(cluster.server_mut(VOTER));
     lose_late_keys(&mut cluster, VOTER);
     cluster.spawn(VOTER);
-    wait_for_heater(cluster.server(VOTER), "on");
+    cluster.cli(VOTER).retry("gpio set m0/heater on");
 
     cluster.spawn(LEARNER);
     wait_for_heater(cluster.server(VOTER), "off");
 
-    // A person at the board can still take control.
+    wait::until("the conflict is saved", || {
+        cluster.data_dir(VOTER).join("db/conflicts.json").exists()
+    });
+    cluster.stop(LEARNER);
+    cut_power(cluster.server_mut(VOTER));
+    cluster.spawn(VOTER);
     cluster.server(VOTER).wait_for_condition("data-conflict");
+    assert!(cluster.client(VOTER).put(b"door", b"open").is_err());
+    wait_for_heater(cluster.server(VOTER), "off");
+
+    // A person at the board can still take control.
     cluster.cli(VOTER).ok("gpio set m0/heater on");
     wait_for_heater(cluster.server(VOTER), "on");
 }
@@ -132,7 +150,7 @@ fn learner_keeps_the_writes_that_a_salvage_has_given_up() {
     cluster.server(VOTER).wait_for_condition("data-conflict");
     assert!(cluster.client(VOTER).put(b"door", b"open").is_err());
     assert_eq!(local_value(&cluster, VOTER, "door").as_deref(), Some("locked"));
-    assert_advice_keeps_late_keys(&mut cluster, LEARNER);
+    assert_advice_shows_both_copies(&mut cluster, LEARNER);
 }
 
 #[test]
@@ -153,5 +171,5 @@ fn two_voters_that_have_lost_writes_do_not_outvote_a_third_that_boots_late() {
 
     cluster.server(late).wait_for_condition("data-conflict");
     assert!(!cluster.can_read(late));
-    assert_advice_keeps_late_keys(&mut cluster, late);
+    assert_advice_shows_both_copies(&mut cluster, late);
 }

@@ -4,7 +4,7 @@
 //! observe only what an owner can: responses, conditions, metrics, relays and files.
 
 mod alone;
-mod card;
+pub(crate) mod card;
 mod daily_check;
 mod database;
 mod devices;

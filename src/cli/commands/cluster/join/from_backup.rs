@@ -8,10 +8,10 @@ use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, P
 use solder_backup::data_dir::{self, Replacement};
 use solder_backup::file::Backup;
 use solder_backup::service::roll_back;
-use solder_backup::survey::running::RunningCluster;
+use solder_backup::survey::running::{RunningCluster, is_backups_cluster};
 use solder_client::rpc::MemberRemoveRequest;
 use solder_cluster::board;
-use solder_cluster::join::JoinUrl;
+use solder_cluster::join::{JoinUrl, registered_boards};
 use solder_cluster::member::CaBackup;
 use solder_config::Settings;
 
@@ -21,6 +21,7 @@ use super::wait::{self, Joined};
 use super::{JoinArgs, JoinReport, invitation, issuing_ca, read_url};
 use crate::commands::cluster::restore::board_report;
 use crate::commands::cluster::snapshot::reject_stdin;
+use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
@@ -79,6 +80,12 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     if action == Action::Join {
         check_offline()?;
         invitation::check(&parsed)?;
+        if is_other_cluster(&backup, ca.as_ref(), &parsed)? {
+            warn_of_other_cluster(file, &part.record.name);
+            if !args.yes && !args.dry_run {
+                prompt::require_consent("Join anyway?", "To join anyway, pass --yes")?;
+            }
+        }
     }
     if args.dry_run || action == Action::Nothing {
         return print_plan(&plan, action, args.dry_run, printer);
@@ -128,6 +135,31 @@ fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<Board
         return Err(static_members_error(file, &part.record.name));
     }
     Ok(part)
+}
+
+/// A recovery may replace the CA, so another CA proves nothing.
+fn is_other_cluster(backup: &Backup, ca: Option<&CaBackup>, url: &JoinUrl) -> CliResult<bool> {
+    if ca.is_some_and(|ca| Some(&ca.ca_fingerprint()) == url.ca_fingerprint()) {
+        return Ok(false);
+    }
+
+    let mut hosts = url.member_hosts();
+    if hosts.is_empty() {
+        let boards = async_io::block_on(registered_boards(url)).unwrap_or_default();
+        hosts = boards.into_iter().flat_map(|board| board.urls).collect();
+    }
+    Ok(is_backups_cluster(backup, &hosts)? == Some(false))
+}
+
+fn warn_of_other_cluster(file: &Path, name: &str) {
+    let file = file.display();
+    errln!(
+        "Warning: this URL seems to belong to another cluster than the backup. A join takes no keys \
+         from the backup, so {name} would lose its rules\n\
+         To bring the backup's cluster back instead, run `sudo solder restore '{file}'`. To copy \
+         the rules after the join, run `sudo solder export devices/{name}/ --backup '{file}' | \
+         solder import -`"
+    );
 }
 
 fn static_members_error(file: &Path, name: &str) -> CliError {

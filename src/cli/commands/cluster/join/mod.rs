@@ -70,6 +70,9 @@ pub(crate) struct JoinArgs {
     /// Verify the backup and show what would change. The URL is optional.
     #[arg(long, requires = "from_backup")]
     dry_run: bool,
+    /// Join with the backup even if the URL's cluster is not the backup's cluster.
+    #[arg(long, short, requires = "from_backup")]
+    yes: bool,
 }
 
 #[derive(Serialize)]

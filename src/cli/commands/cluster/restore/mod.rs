@@ -37,7 +37,8 @@ pub(crate) struct RestoreArgs {
     /// its name, files, services and units.
     #[arg(long)]
     data_only: bool,
-    /// Install the files of a full backup without asking. Without a terminal, Solder never asks.
+    /// Do not ask before installing the files of a full backup, or before discarding the newer data
+    /// of a running board. A script needs this flag only for the latter.
     #[arg(long, short = 'y')]
     yes: bool,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
@@ -92,14 +93,12 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         unit.settings()?;
     }
 
-    if !part.as_ref().is_some_and(|part| part.record.is_from(&settings.data_dir)) {
-        let running = RunningCluster::find(settings, &backup, saved_ca.as_ref())?;
-        if let Some(part) = &part {
-            running.check_name_is_free(part)?;
-        }
-        if !args.new_cluster {
-            check_remedy(running.remedy(file), args)?;
-        }
+    let running = RunningCluster::find(settings, &backup, saved_ca.as_ref())?;
+    if let Some(part) = part.as_ref().filter(|part| !part.record.is_from(&settings.data_dir)) {
+        running.check_name_is_free(part)?;
+    }
+    if !args.new_cluster {
+        check_remedy(running.remedy(file), args)?;
     }
 
     let plan =
@@ -129,7 +128,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     run_or_roll_back(attempt, args, printer)
 }
 
-/// Stops a restore that would split a cluster, and warns if a recovery would keep more data.
+/// Stops a restore that would split a cluster, and asks if a recovery would keep more data.
 fn check_remedy(remedy: Remedy<'_>, args: &RestoreArgs) -> CliResult {
     let static_steps = match remedy {
         Remedy::RejoinStatic { .. } => {
@@ -152,10 +151,10 @@ fn check_remedy(remedy: Remedy<'_>, args: &RestoreArgs) -> CliResult {
                 "Warning: {on} is running without a quorum. To keep its writes since the backup, \
                  {remedy}, and let this board join it"
             );
-            if args.yes || args.dry_run || prompt::confirm("Restore anyway?") != Some(false) {
+            if args.yes || args.dry_run {
                 return Ok(());
             }
-            Err(CliError::other("nothing was changed").with_code(ErrorCode::Interrupted))
+            prompt::require_consent("Restore anyway?", "To restore anyway, pass --yes")
         }
     }
 }
@@ -177,7 +176,8 @@ fn confirm_installation(plan: &PartPlan) -> CliResult {
     let question = format!(
         "The backup contains the files and units of {}, which may run as root. Install them only if \
          you made the file with `sudo solder backup --full` or its timer.\n\
-         Outputs without safety settings will return to their levels in the backup.\nInstall them?",
+         Outputs without safety settings will return to their levels in the backup, unless they \
+         are off now.\nInstall them?",
         plan.part.record.name.escape_debug()
     );
     if prompt::confirm(&question) != Some(false) {

@@ -64,14 +64,21 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     // should join that cluster instead.
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
-        return Err(CliError::other(replaced).with_code(ErrorCode::Rejected));
+        return Err(CliError::other(format!(
+            "{replaced}\nTo keep this board's data instead, stop Solder on that board, restart \
+             Solder here, and try again"
+        ))
+        .with_code(ErrorCode::Rejected));
     }
 
     let is_in_conflict = conditions.iter().any(|condition| condition.is(DATA_CONFLICT));
     check_recoverable(&probe, is_in_conflict, args.yes)?;
     print_probe(&probe);
     if !args.yes {
-        confirm_boards_are_off()?;
+        prompt::require_consent(
+            "Are all other boards powered off, or permanently lost?",
+            "Power off the other boards, then confirm that with --yes",
+        )?;
     }
     let choice = tokens::prompt_before_recovery(args.accesses.clone(), &settings.data_dir)?;
     if !args.yes {
@@ -132,19 +139,6 @@ fn start_and_probe(unit: &Unit, prober: &Prober) -> CliResult<ClusterProbe> {
     Ok(block_on(poll::until(unit, &start, Some(poll::START_TIMEOUT), check, report))?)
 }
 
-fn confirm_boards_are_off() -> CliResult {
-    match prompt::confirm("Are all other boards powered off, or permanently lost?") {
-        Some(true) => Ok(()),
-        Some(false) => {
-            Err(CliError::other("nothing was changed").with_code(ErrorCode::Interrupted))
-        }
-        None => Err(CliError::other(
-            "nothing was changed. Power off the other boards, then confirm that with --yes",
-        )
-        .with_code(ErrorCode::Usage)),
-    }
-}
-
 fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
     errln!(
         "This board has the cluster's log up to entry {}. The other boards:",
@@ -168,8 +162,8 @@ fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
          acknowledged."
     );
     errln!(
-        "Pending device commands will be dropped. Outputs with safety settings will start at their \
-         safe level, and rules will then switch them as usual."
+        "Pending device commands will be dropped. Outputs that are off will stay off, and others \
+         with safety settings will start at their safe level."
     );
     errln!("If the other boards are still running, the cluster will split in two.");
 }

@@ -7,9 +7,8 @@ use solder_base::system::act_as_owner;
 use solder_base::types::{self, KeyRange};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::RangeRequest;
-use solder_cluster::startup::replay_whole_wal;
 use solder_device_logic::{Combine, DEVICES, DeviceName, KeyPart, inputs_of};
-use solder_raft_store::snapshot;
+use solder_raft_store::snapshot::{Replay, open_offline};
 use solder_raft_store::store::{RangeCursor, SliceLimits};
 
 use crate::{CliError, CliResult, store};
@@ -53,8 +52,10 @@ impl StoredKeys {
     pub(super) fn from_disk(data_dir: &Path) -> CliResult<StoredKeys> {
         let _owner = act_as_owner(data_dir).map_err(|error| CliError::file(data_dir, &error))?;
         let mut stored = StoredKeys::default();
-        let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(stored) };
-        if !replay_whole_wal(&mut store, data_dir)? {
+        let Some(offline) = open_offline(data_dir, Replay::All)? else { return Ok(stored) };
+        let is_complete = offline.is_complete();
+        let store = offline.into_store()?;
+        if !is_complete {
             return Err(CliError::other(
                 "cannot read the newest rules. Start Solder, and try again",
             ));

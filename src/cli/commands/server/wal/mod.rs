@@ -12,8 +12,9 @@ use std::{io, thread};
 
 use clap::Subcommand;
 use solder_base::system::{act_as_owner, sync_directory};
+use solder_cluster::board::record;
 use solder_cluster::remedy::{self, Card, Responders};
-use solder_raft_store::snapshot;
+use solder_raft_store::snapshot::{Replay, open_offline};
 use solder_raft_store::store::{FileLock, Store};
 use solder_raft_store::wal::{
     Inspector, Salvage, SalvagePlan, Slot, StoreCheckpoint, WalDirectory, WalError, WalItem,
@@ -162,7 +163,8 @@ fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
     let _lock = paths.lock()?;
 
     // Without a readable database, every entry in the WAL counts as needed.
-    let store = snapshot::open_read_only(&paths.data).ok().flatten();
+    let offline = open_offline(&paths.data, Replay::Nothing).ok().flatten();
+    let store = offline.map(|offline| offline.store);
     let checkpoint = store.as_ref().map(|store| (store.cluster(), checkpoint_of(store)));
 
     let mut discarded = 0;
@@ -191,6 +193,12 @@ fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
     printer.print(&SalvageEvent::Keep { summary, discarded, lost })?;
 
     require_single_voter(&plan)?;
+    if !plan.kept.members.learners.is_empty() {
+        errln!(
+            "Warning: a learner of this cluster may still have these writes. To keep them, {}",
+            remedy::choose(Card::Unusable, None, Responders::Survivor("the learner"))
+        );
+    }
     if !give_up {
         return Err(CliError::other(format!(
             "{}. Nothing was changed. To discard the damaged record and everything after it, pass \
@@ -214,6 +222,11 @@ fn execute(plan: SalvagePlan, paths: &WalPaths, printer: Printer) -> CliResult {
     for slot in plan.slots() {
         let copy = back_up_segment(paths, slot)?;
         printer.print(&SalvageEvent::SavedCopy { file: copy.display().to_string() })?;
+    }
+
+    // A copy of a WAL may be salvaged on its own.
+    if paths.data.join("db").is_dir() {
+        record::count_rewind(&paths.data).map_err(|error| CliError::file(&paths.data, &error))?;
     }
 
     let mut disk = WalDirectory::open(&paths.wal).map_err(|error| {

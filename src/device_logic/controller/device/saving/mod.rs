@@ -4,7 +4,6 @@
 //! new version.
 
 mod candidate;
-mod inherited;
 mod off_record;
 mod polarity;
 
@@ -85,6 +84,28 @@ impl Device {
         let active_low = Some(self.spec.active_low);
         self.saved =
             SavedState { active_low, incarnation: stamp.incarnation().to_owned(), ..saved };
+    }
+
+    /// Starts an output from `state` instead of the `inherited` state in its keys. See `rewind`.
+    pub(crate) fn restore_after_rewind(
+        &mut self,
+        state: SavedState,
+        inherited: &SavedState,
+        keys: &DeviceKeys,
+        stamp: &Stamp,
+        has_synced: bool,
+    ) {
+        let version = inherited.version.max(state.version);
+        self.restore(SavedState { seen: inherited.seen, version, ..state }, keys, stamp);
+
+        // `run-at-startup = false` assumes a level that is not known here. A momentary output is
+        // the exception, because it rests at "off" and an extra run could trigger it.
+        let Some(output) = &mut self.output else { return };
+        if output.settings().pulse.is_none() {
+            output.end_idle();
+        } else if !has_synced {
+            self.skip_startup_run(Duration::ZERO);
+        }
     }
 
     /// Replaces a restored level with the safe level, because a later command may have been lost.

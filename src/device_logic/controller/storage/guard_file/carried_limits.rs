@@ -1,8 +1,8 @@
-//! Keeps the limits of this board's outputs when its store is replaced, as by a restore or a join.
+//! Keeps the limits of this board's outputs through a rewind, such as a restore or a salvage.
 //!
 //! The key `limit` normally decides, and the guard file follows it. But nobody has removed a limit
-//! that a new store lacks. So a limit from another data directory is *carried*: the board enforces
-//! it, and writes it back to the key. Once the key has it, the key decides again.
+//! that a new store lacks. So a limit with another stamp is *carried*: the board enforces it,
+//! and writes it back to the key. Once the key has it, the key decides again.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const TXN_LIMITS_MAX: usize = 16;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Guard {
-    /// Adapts a guard from the file to the board's current data directory and name.
+    /// Adapts a guard from the file to the board's current stamp and name.
     pub(super) fn carry_over(&mut self, incarnation: &str, board: &str) {
         if self.incarnation != incarnation {
             incarnation.clone_into(&mut self.incarnation);

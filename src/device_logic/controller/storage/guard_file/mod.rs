@@ -70,6 +70,15 @@ impl GuardFile {
         self.stored(name)?.limit.as_deref()
     }
 
+    pub(crate) fn limit(&self, name: &str) -> Option<&str> {
+        self.wanted.get(name)?.limit.as_deref()
+    }
+
+    /// Returns an output's limit if it is from before a rewind, and the cluster lacks it.
+    pub(crate) fn carried_limit(&self, name: &str) -> Option<&str> {
+        self.wanted.get(name).filter(|guard| guard.is_limit_carried)?.limit.as_deref()
+    }
+
     fn has_off(&self, name: &str) -> bool {
         self.wanted.get(name).is_some_and(|guard| guard.off.is_some())
     }

@@ -35,7 +35,7 @@ impl GuardFile {
         }
     }
 
-    /// An `off for` from a backup or an earlier installation must not switch the output on.
+    /// An `off for` from before a rewind must not switch the output on.
     fn without_inherited_return(&self, saved: &SavedState) -> SavedState {
         let mut saved = saved.clone();
         if !self.stamp.is_own(&saved.incarnation) {
@@ -45,7 +45,7 @@ impl GuardFile {
     }
 
     /// Tells whether the guard has an override that `saved` cannot end, whatever its version,
-    /// because it comes from a backup or an earlier installation.
+    /// because it is from before a rewind.
     fn outlasts(&self, name: &str, saved: &SavedState) -> bool {
         self.has_off(name) && !self.stamp.is_own(&saved.incarnation)
     }

@@ -1,0 +1,182 @@
+//! The file `past/outputs.json`, with which outputs stay off after the store has been *rewound* to
+//! an older state. The controller decides what it holds (see its module `rewind`).
+//!
+//! ```text
+//!   # checksum: 5be0cd19137e2179-000004d2
+//!   {"incarnation":7,"rewinds":0,"index":93,"states":{"pump":{...}},"revision":41}
+//! ```
+//!
+//! The file is overwritten in place and never synced, so that it adds little wear. After a power
+//! cut it can be outdated or unreadable, but then the store has the same facts.
+//!
+//! `index` lets a cluster's only voter notice that its SD card has dropped the last writes. No
+//! other member could tell it in time.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use solder_base::blocking::unblock;
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{OUTPUTS_KEPT, WRITES_LOST};
+use solder_cluster::board::record::{self, CheckedFile};
+use solder_cluster::member::Cluster;
+use solder_device_logic::controller::{Kept, KnownOutputs};
+
+use super::agent::DeviceAgent;
+use super::state_files::with_new_names;
+
+const FILE_NAME: &str = "outputs.json";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Content {
+    incarnation: u64,
+    rewinds: u64,
+    /// The last entry that the store with this `incarnation` and `rewinds` had applied.
+    index: u64,
+    #[serde(flatten)]
+    outputs: KnownOutputs,
+}
+
+pub(super) struct KnownOutputsFile {
+    data_dir: PathBuf,
+    /// What was last read or written.
+    content: Content,
+    /// The file must be written even if the outputs have not changed.
+    is_outdated: bool,
+    is_writing: bool,
+    /// What `solder status` shows.
+    reported: BTreeMap<String, Kept>,
+}
+
+impl KnownOutputsFile {
+    /// Reads the file, and counts a rewind if the store lacks writes that the file has seen.
+    /// `renamed` maps the old names of outputs to their current names.
+    pub(super) async fn open(
+        cluster: &Cluster,
+        data_dir: &Path,
+        renamed: &BTreeMap<String, String>,
+    ) -> KnownOutputsFile {
+        let dir = data_dir.to_owned();
+        let (mut content, mut rewinds) = unblock(move || (read(&dir), record::rewinds(&dir))).await;
+        content.outputs.states = with_new_names(content.outputs.states, renamed);
+
+        let incarnation = cluster.incarnation();
+        let is_same_store = (content.incarnation, content.rewinds) == (incarnation, rewinds);
+        if is_same_store && cluster.has_lost_entry(content.index) {
+            rewinds += 1;
+            report_lost_writes(cluster, data_dir.to_owned()).await;
+        }
+
+        let is_outdated = (content.incarnation, content.rewinds) != (incarnation, rewinds);
+        let index = if is_outdated { 0 } else { content.index };
+        KnownOutputsFile {
+            data_dir: data_dir.to_owned(),
+            is_outdated: is_outdated && content.outputs != KnownOutputs::default(),
+            content: Content { incarnation, rewinds, index, ..content },
+            is_writing: false,
+            reported: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn rewinds(&self) -> u64 {
+        self.content.rewinds
+    }
+
+    pub(super) fn outputs(&self) -> &KnownOutputs {
+        &self.content.outputs
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+}
+
+async fn report_lost_writes(cluster: &Cluster, data_dir: PathBuf) {
+    // After a failure, the next start finds the same loss.
+    if let Err(error) = unblock(move || record::count_rewind(&data_dir)).await {
+        log::warn!("cannot record that the store has lost writes: {error}");
+    }
+
+    // Damage to the WAL has its own advice.
+    if !cluster.is_damaged() {
+        cluster.warn(WRITES_LOST.with(
+            "this board's storage has lost its last writes, although it had confirmed them",
+            "start any other boards, which may have those writes. Otherwise repeat your last \
+             changes, and replace the SD card",
+        ));
+    }
+}
+
+fn file(data_dir: &Path) -> CheckedFile {
+    CheckedFile::at(data_dir.join(record::DIR).join(FILE_NAME))
+}
+
+fn read(data_dir: &Path) -> Content {
+    file(data_dir).load_unsynced().unwrap_or_default()
+}
+
+impl DeviceAgent {
+    /// Starts to write the file if the outputs have changed. The next change repeats a failed write.
+    pub(super) fn record_known_outputs(&mut self) {
+        let known = &mut self.known;
+        if known.is_writing {
+            return;
+        }
+        let Some(outputs) = self.controller.take_known_outputs() else { return };
+        if outputs == known.content.outputs && !known.is_outdated {
+            return;
+        }
+
+        known.content.outputs = outputs;
+        known.content.index = known.content.index.max(self.cluster.applied_index());
+        known.is_outdated = false;
+        known.is_writing = true;
+
+        let file = file(&known.data_dir);
+        let content = known.content.clone();
+        self.spawn(unblock(move || file.store_unsynced(&content)), |agent, _, result| {
+            agent.known.is_writing = false;
+            if let Err(error) = result {
+                // The member reports a failed disk.
+                log::debug!("{error}");
+                agent.known.is_outdated = true;
+            }
+        });
+    }
+
+    /// Shows in the status what the board has kept after a rewind.
+    pub(super) fn report_kept_outputs(&mut self) {
+        let kept = self.controller.kept_after_rewind();
+        if *kept == self.known.reported {
+            return;
+        }
+
+        if kept.is_empty() {
+            self.cluster.clear(OUTPUTS_KEPT);
+        } else if self.known.reported.is_empty() {
+            self.cluster.warn(kept_condition(kept));
+        } else {
+            self.cluster.report(kept_condition(kept));
+        }
+        self.known.reported.clone_from(kept);
+    }
+}
+
+fn kept_condition(kept: &BTreeMap<String, Kept>) -> Condition {
+    let mut facts = Vec::new();
+    for (name, Kept { state, limit }) in kept {
+        if let Some(state) = state {
+            facts.push(format!("kept {name} {state}"));
+        }
+        if limit.is_some() {
+            facts.push(format!("kept the limit of {name}"));
+        }
+    }
+
+    OUTPUTS_KEPT.with(
+        format!("this board's store was replaced or has lost writes. Solder {}", facts.join(", ")),
+        "check these outputs and their rules with `solder gpio why`, and switch on those that \
+         should run",
+    )
+}
