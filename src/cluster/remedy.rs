@@ -49,7 +49,8 @@ pub enum Remedy<'a> {
     #[display("run `solder invite` on {via}, then {command}")]
     Rejoin { via: &'a str, command: JoinCommand<'a> },
     #[display(
-        "run `solder member add` on {via}. Before you start the added board, {EMPTY_DATA_DIR}"
+        "run `solder member add` on {via}, then start Solder with only past/ and services.toml in \
+         the data directory"
     )]
     RejoinStatic { via: &'a str },
     #[display(

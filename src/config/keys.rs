@@ -368,7 +368,7 @@ pub const KEYS: &[Key] = &[
         "wal-dir",
         &[""],
         "the WAL is always in the data directory. To use another disk, mount or link it at \
-         wal/ in that directory",
+         wal/ in that directory. The server's user must own it",
     ),
     Key::rejected("discovery-srv", &[""], NO_OTHER_DISCOVERY),
     Key::rejected("discovery-srv-name", &[""], NO_OTHER_DISCOVERY),

@@ -29,8 +29,11 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_base::system::runtime_directory;
+use solder_base::types::Bytes;
+use solder_cluster::board;
 use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
-use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs};
+use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs, SavedState};
+use solder_device_logic::{DeviceName, KeyPart};
 
 use super::markers::Marker;
 
@@ -305,6 +308,29 @@ impl StateFiles {
     }
 }
 
+/// Returns the key `saved` of each output that was off when the server of `data_dir` stopped. A disk
+/// that rejects writes may lack this state, and a reboot loses it. `runtime_dir` is the service's.
+pub fn saved_keys_of_stopped_outputs(data_dir: &Path, runtime_dir: &Path) -> Vec<(Bytes, Bytes)> {
+    let (Ok(member), Some(board)) = (board::member_id(data_dir), board::member_name(data_dir))
+    else {
+        return Vec::new();
+    };
+
+    let own = StateFiles::new(data_dir, &member.to_string());
+    let of_service = StateFiles { live_path: runtime_dir.join(LIVE_FILE), ..own.clone() };
+    let read = |files: &StateFiles| files.read_live().filter(|live| live.member == files.member);
+    let outputs = read(&of_service).or_else(|| read(&own)).unwrap_or_default().outputs;
+
+    // Only an output records its polarity.
+    let is_off = |saved: &SavedState| saved.active_low.is_some() && !saved.level().is_on();
+    let mut keys = Vec::new();
+    for (name, saved) in outputs.iter().filter(|(_, saved)| is_off(saved)) {
+        let value = serde_json::to_vec(saved).expect("strings and numbers always serialize");
+        keys.push((DeviceName::new(&board, name).key(&KeyPart::Saved), value.into()));
+    }
+    keys
+}
+
 /// The state of a renamed device replaces what a removed device has left under the new name.
 pub(super) fn with_new_names<T>(
     mut outputs: BTreeMap<String, T>,
@@ -320,8 +346,6 @@ pub(super) fn with_new_names<T>(
 
 #[cfg(test)]
 mod tests {
-    use solder_device_logic::controller::SavedState;
-
     use super::*;
 
     fn lamp(version: u64) -> SavedOutputs {

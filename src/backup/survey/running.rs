@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
-use solder_base::types::{EntryId, NodeId};
+use solder_base::types::{CallTimeouts, EntryId, NodeId};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::remedy::{self, Card, GivenBackup, Remedy, Responders};
@@ -22,8 +22,6 @@ use super::probe::parse_urls;
 use crate::board_part::BoardPart;
 use crate::data_dir;
 use crate::file::Backup;
-
-const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct RunningCluster<'a> {
     backup: &'a Backup,
@@ -48,7 +46,7 @@ impl<'a> RunningCluster<'a> {
         let own = data_dir::inspect(dir, board::incarnation);
 
         // This board may have joined after the backup.
-        let mut found = greet_members(backup, own_id)?;
+        let mut found = greet_members(backup, own_id, query_timeout(settings))?;
         let mut is_listed = found.iter().any(|board| Some(board.greeting.your_incarnation) == own);
         for data in ask_related_members(settings, backup, None, ca).received {
             is_listed |= data.store.cluster.boards.iter().any(|row| Some(row.incarnation) == own);
@@ -110,6 +108,10 @@ impl<'a> RunningCluster<'a> {
     }
 }
 
+fn query_timeout(settings: &Settings) -> Duration {
+    CallTimeouts::new(settings.peers.election_timeout).query
+}
+
 /// `own_last` is the end of this board's log, if its server responds.
 fn is_behind(dir: &Path, own_last: Option<EntryId>, others: &[RunningBoard]) -> bool {
     let cluster = data_dir::inspect(dir, |dir| board::cluster(dir).ok());
@@ -122,7 +124,12 @@ fn is_behind(dir: &Path, own_last: Option<EntryId>, others: &[RunningBoard]) -> 
 
 /// Returns whether the boards at `hosts` are in the backup's cluster, or in a cluster that was
 /// restored or recovered from it. `None`: no board responds.
-pub fn is_backups_cluster(backup: &Backup, hosts: &[PeerUrl]) -> CliResult<Option<bool>> {
+pub fn is_backups_cluster(
+    settings: &Settings,
+    backup: &Backup,
+    hosts: &[PeerUrl],
+) -> CliResult<Option<bool>> {
+    let timeout = query_timeout(settings);
     let client = &MemberListClient::new(Some(Tls::SelfSigned), SystemTime::now)?;
     let identity = &backup.cluster.identity();
 
@@ -130,7 +137,7 @@ pub fn is_backups_cluster(backup: &Backup, hosts: &[PeerUrl]) -> CliResult<Optio
         for &incarnation in identity {
             let member = backup.cluster.members().find(|(_, row)| row.incarnation == incarnation);
             let id = member.map_or(NodeId(0), |(id, _)| id);
-            let greeting = client.greet_unverified(host, id, incarnation, TIMEOUT).await?;
+            let greeting = client.greet_unverified(host, id, incarnation, timeout).await?;
 
             let is_related = identity.contains(&greeting.incarnation)
                 || greeting.your_incarnation == incarnation
@@ -151,7 +158,11 @@ fn is_successor(dir: &Path, backup: &Backup) -> bool {
 }
 
 /// Tries each member's URLs and its name, because DHCP may have changed its address.
-fn greet_members(backup: &Backup, own_id: NodeId) -> CliResult<Vec<RunningBoard>> {
+fn greet_members(
+    backup: &Backup,
+    own_id: NodeId,
+    timeout: Duration,
+) -> CliResult<Vec<RunningBoard>> {
     let client = &MemberListClient::new(Some(Tls::SelfSigned), SystemTime::now)?;
     let mut requests = Vec::new();
     for row in &backup.cluster.boards {
@@ -162,7 +173,7 @@ fn greet_members(backup: &Backup, own_id: NodeId) -> CliResult<Vec<RunningBoard>
         for url in urls {
             requests.push(async move {
                 let greeting =
-                    client.greet_unverified(&url, own_id, row.incarnation, TIMEOUT).await?;
+                    client.greet_unverified(&url, own_id, row.incarnation, timeout).await?;
                 identify(backup, greeting, url.host)
             });
         }

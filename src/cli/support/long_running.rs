@@ -18,7 +18,7 @@ use solder_services::TASK_ERRORS_PREFIX;
 use super::systemd::OwnUnit;
 
 /// The `RuntimeDirectory` of `solder.service`.
-const SERVER_RUNTIME_DIR: &str = "/run/solder";
+pub(crate) const SERVER_RUNTIME_DIR: &str = "/run/solder";
 
 pub(crate) struct LongRunning {
     /// The command's name and main argument. Other users can read it.

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use solder_base::types::reserved::{ACCESS_PREFIX, BOARD_PREFIX};
 use solder_base::types::{Bytes, Command, Entry, KeyRev, LeaseId, Payload, TxnOp, is_private};
 use solder_raft_store::store::RevRecord;
 
 use super::device_keys::{DeviceKeys, OwnSwitchDetector};
-use crate::threads::token_feed::ACCESS_PREFIX;
 
 /// Keeps the list within one message between members.
 const WRITES_MAX: usize = 200;
@@ -90,12 +90,13 @@ impl WriteCollector {
         }
 
         let is_leased = if record.tombstone { was_leased } else { !record.lease.is_none() };
-        let is_token = record.key.starts_with(ACCESS_PREFIX.as_bytes());
+        let token_name = record.key.strip_prefix(ACCESS_PREFIX.as_bytes());
+        let is_token = token_name.is_some_and(|name| !name.starts_with(BOARD_PREFIX.as_bytes()));
         if !is_token && (self.is_automatic(record) || is_leased) {
             return;
         }
 
-        // The key of a token is derived from its secret.
+        // A token's key is hidden from clients.
         let start = &record.key[..record.key.len().min(KEY_BYTES_MAX)];
         let name = if is_token { "an access token".to_owned() } else { quoted(start) };
         if self.list.writes.len() == WRITES_MAX {
@@ -192,7 +193,7 @@ mod tests {
             // A value that returns is a new write, but a write that was repeated is not lost.
             ("a=1 a=2 a=1", "a=1 a=2", r#""a""#, ""),
             ("a=1 b=1", "a=1 solder/alerts/sent=1 b=1", "", ""),
-            ("a=1 lock=1@7 lock /_solder/join/1=1", "a=1", "", ""),
+            ("a=1 lock=1@7 lock /_solder/access/~since.1=1", "a=1", "", ""),
             ("a=1 /_solder/access/1=1@7", "a=1", "an access token", ""),
         ] {
             let (one, other) = (store(first), store(second));

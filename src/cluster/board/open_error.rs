@@ -134,7 +134,7 @@ pub(crate) fn new_card_advice(data_dir: &Path) -> String {
     let (save, restore) = salvage_steps(data_dir);
     format!(
         "change to a directory on another disk, and {save}. Copy the saved files, the config \
-         files and {} to the new card. There, {restore}",
+         files and {} to the new card, with `cp -a` to keep their owner. There, {restore}",
         data_dir.display()
     )
 }
@@ -161,10 +161,13 @@ fn salvage_steps(data_dir: &Path) -> (String, String) {
 }
 
 pub(super) fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
-    let recover =
-        remedy::choose(Card::Unusable, None, Responders::Survivor("a learner that has the data"));
+    let recover = format!(
+        "stop Solder here, and {}. Then {} here",
+        remedy::choose(Card::Unusable, None, Responders::Survivor("a learner that has the data")),
+        remedy::choose(Card::Unusable, None, Responders::Successor("that board"))
+    );
     let from_other_boards = if auto_repair {
-        recover.to_string()
+        format!("with other boards, {recover}")
     } else {
         format!(
             "restart Solder with `auto-repair = true` if other voters have the data, or {recover}"

@@ -12,8 +12,9 @@ use solder_raft_store::wal::WalError;
 
 use super::open_error::{OpenError, lost_wal_advice};
 
-const CHECK_DISK: &str = "make sure that the disk is writable and has free space, and run `sudo \
-    systemctl restart solder`. If `dmesg` shows I/O errors, replace the SD card";
+const CHECK_DISK: &str = "make sure that the disk is writable and has free space, and that the \
+    service's user owns the files. Then run `sudo systemctl restart solder`. If `dmesg` shows I/O \
+    errors, replace the SD card";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageFailure {

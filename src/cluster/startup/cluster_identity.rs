@@ -210,10 +210,15 @@ impl OpenedMember {
     }
 
     /// The incarnations by which a backup can be recognized as one of this cluster's, although they
-    /// belong to no current member.
+    /// belong to no current member. The boards of a static member list have none, because each must
+    /// be restored while the others already run.
     pub fn ancestor_incarnations(&self) -> BTreeSet<u64> {
         let rows = self.store.members().unwrap_or_default();
         let summary = ClusterSummary::new(self.store.cluster(), Index(0), &rows);
+        if !summary.has_ca() && summary.boards.len() > 1 {
+            return BTreeSet::new();
+        }
+
         let row = summary.identity_row.unwrap_or_default();
         let former = FORMER_CLUSTER.file(self.dir.path()).load_if_intact::<FormerCluster>();
 

@@ -1,9 +1,9 @@
 //! Opens the database at startup, and decides whether it is damaged. A damaged file is not changed.
 
-use std::fs;
 use std::sync::Arc;
 
 use solder_raft_store::store::{Backend, Lmdb, Remains, Store, StoreError, StoreOutline};
+use solder_raft_store::wal::WalDirectory;
 
 use super::founding::init_store;
 use crate::board::data_dir::DataDir;
@@ -94,7 +94,7 @@ impl Opener<'_> {
 
     /// The WAL is created, and a start is recorded, only after the store is initialized.
     fn has_run(&self) -> bool {
-        let has_wal = fs::read_dir(self.dir.wal()).is_ok_and(|mut files| files.next().is_some());
+        let has_wal = WalDirectory::files_in(&self.dir.wal()).is_ok_and(|files| !files.is_empty());
         has_wal || self.identity.starts.iter().next().is_some()
     }
 

@@ -135,7 +135,7 @@ impl Controller {
         }
     }
 
-    /// Records how a device differs from its keys, once the first sync has restored it.
+    /// Records how a device differs from its keys, once it has been restored.
     pub(super) fn record_kept(&mut self, name: &str) {
         let device = &self.devices[name];
         let keys = self.keys.device(name);
@@ -153,7 +153,8 @@ impl Controller {
             None => self.has_inherited_keys(name) && device.saved().value != stored.value,
         };
         let state = describe_state(device).filter(|_| differs);
-        let limit = self.guards.carried_limit(name).map(str::to_owned);
+        let mut limit = self.guards.carried_limit(name).map(str::to_owned);
+        limit.take_if(|limit| keys.text(KeyPart::Limit).as_ref() == Some(limit));
         self.rewind.kept.insert(name.to_owned(), Kept { state, limit });
     }
 

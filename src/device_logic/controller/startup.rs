@@ -36,6 +36,7 @@ impl Controller {
             let own = self.own_state(&name, file.clone());
             self.devices[&name].restore_number(Duration::ZERO, own, self.keys.device(&name));
             self.restore_output(&name, file);
+            self.record_kept(&name);
         }
         self.observe_at_startup();
     }

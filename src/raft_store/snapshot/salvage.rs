@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use solder_base::system::{act_as_owner, with_suffix};
-use solder_base::types::Entry;
+use solder_base::types::{Bytes, Entry};
 
 use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
 use crate::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
@@ -53,6 +53,11 @@ impl Salvage {
     /// Empty if the snapshot has everything.
     pub fn losses(&self) -> &[Loss] {
         &self.salvaged.losses
+    }
+
+    /// Adds a write that the damaged store has missed.
+    pub fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), SnapshotError> {
+        Ok(self.salvaged.put(key, value)?)
     }
 
     pub fn save(&self, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {

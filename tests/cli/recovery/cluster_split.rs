@@ -124,13 +124,13 @@ fn a_new_sd_card_is_told_to_join_a_cluster_that_runs_or_was_restored() {
 
 #[test]
 #[ignore = "slow"]
-fn a_new_sd_card_names_a_survivor_but_restores_without_a_quorum() {
+fn a_new_sd_card_names_a_survivor_but_restores_with_consent() {
     let [a, b] = start_cluster(["a", "b"]);
     let backup = save_backup(&a, "backup");
     restart_with_new_sd_card(&a);
     wait_for_condition(&b, "no-quorum");
 
-    let notes = restore_backup(&a, &backup);
+    let notes = super::restore_backup_with_flags(&a, &backup, "--yes");
 
     assert_contains(&notes, "`sudo solder recover` on b");
     assert!(!notes.contains("\n  a: "), "{notes}");

@@ -10,8 +10,8 @@ use test_support::files::file_names;
 
 use super::bind_mount::BindMount;
 use super::{
-    discard_data_and_join, restore_backup, save_backup, start_board, start_cluster, value_of,
-    wait_for_condition,
+    discard_data_and_join, restore_backup, save_backup, start_board, start_cluster,
+    stop_and_erase_data, value_of, wait_for_condition,
 };
 
 /// Runs each command on `hall`, a learner of `kitchen` whose `wal/` has the file `notes.txt`.
@@ -79,4 +79,15 @@ fn the_wal_is_a_mount_point() {
     let _mount = BindMount::partition(&hall.path("data/wal"));
 
     replace_data_in_every_way(&kitchen, &hall);
+}
+
+#[test]
+fn a_new_board_starts_with_an_empty_disk_at_wal() {
+    let board = start_board("hall");
+    stop_and_erase_data(&board);
+    fs::create_dir_all(board.path("data/wal/lost+found")).unwrap();
+
+    board.systemctl("restart");
+
+    board.cli().retry("put k v");
 }

@@ -7,7 +7,7 @@
 
 use std::fs;
 
-use test_support::{Service, assert_contains, golden};
+use test_support::{Service, assert_contains, golden, wait};
 
 use super::{
     invite, start_board, start_board_with_config, start_cluster, value_of, wait_for_condition,
@@ -117,12 +117,12 @@ fn assert_old_voter_rejoins_only_with_fresh(kitchen: &Service, hall: &Service) {
 
 #[test]
 #[ignore = "slow"]
-fn the_only_voter_is_recovered_if_it_has_the_most_writes_in_a_conflict() {
+fn the_only_voter_is_recovered_if_it_has_all_writes_in_a_conflict() {
     let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
     kitchen.systemctl("stop");
     copy_dir(&kitchen.path("data"), &kitchen.path("image"));
     kitchen.systemctl("restart");
-    hall.cli().retry("put k lost");
+    hall.cli().retry("put heartbeat lost --ttl 1h");
 
     hall.systemctl("stop");
     kitchen.systemctl("stop");
@@ -135,11 +135,9 @@ fn the_only_voter_is_recovered_if_it_has_the_most_writes_in_a_conflict() {
 
     hall.systemctl("restart");
     for board in [&kitchen, &hall] {
-        wait_for_condition(board, "data-conflict");
-        assert_contains(
-            &board.cli().run("status -w json").stdout,
-            "`sudo solder recover` on kitchen",
-        );
+        wait::until("the status names kitchen", || {
+            board.cli().run("status -w json").stdout.contains("`sudo solder recover` on kitchen")
+        });
     }
 
     hall.systemctl("stop");

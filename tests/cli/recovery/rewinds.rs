@@ -9,10 +9,11 @@ use test_support::{Service, assert_contains, wait};
 use super::safe_outputs::{Relays, switch, wait_for_value};
 use super::{
     discard_data_and_join, restore_backup, save_backup, start_board, start_board_with_config,
-    start_joining_board, value_of, wait_for_condition,
+    start_joining_board, stop_and_erase_data, value_of, wait_for_condition,
 };
 use crate::cli::inspect::status_condition_details;
 use crate::cluster::Card;
+use crate::cluster::helpers::copy_dir;
 
 /// The first write that is lost.
 const FIRST_LOST: &str = "the-first-lost-write";
@@ -248,4 +249,26 @@ fn the_end_of_a_conflict() {
 
     assert_all_stay_off(&shed, &relays);
     assert_eq!(value_of(&shed, "note"), FIRST_LOST);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_salvage_of_a_card_that_has_rejected_the_last_writes() {
+    let (shed, relays) = start_shed();
+    shed.systemctl("stop");
+    copy_dir(&shed.path("data"), &shed.path("card"));
+    shed.systemctl("restart");
+    switch(&shed, &["lamp"], "off");
+    shed.systemctl("stop");
+    // Only this file has the command. Under systemd, it is in memory.
+    fs::copy(shed.path("data/devices.live"), shed.path("card/devices.live")).unwrap();
+
+    shed.cli().current_dir(shed.dir()).ok("snapshot salvage salvaged --data-dir card");
+    stop_and_erase_data(&shed);
+    relays.clear_history();
+    restore_backup(&shed, &shed.path("salvaged").display().to_string());
+
+    relays.wait_until_on("stove");
+    wait_for_value(&shed, "devices/shed/lamp/set", "off");
+    assert!(!relays.history("lamp").contains("on"));
 }

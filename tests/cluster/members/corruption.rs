@@ -13,7 +13,7 @@ use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 use test_support::client::b64;
 use test_support::{Cluster, require, wait};
 
-use crate::cluster::helpers::conflicts::{follow_advice, wait_for_advice};
+use crate::cluster::helpers::conflicts::{follow_advice, status_text};
 use crate::cluster::helpers::errors::CORRUPT;
 use crate::cluster::helpers::requests::post;
 use crate::cluster::helpers::{local_value, wait_for_local_value};
@@ -120,7 +120,12 @@ fn one_against_one_stops_writes_and_keeps_both_versions() {
 
         cluster.spawn(DIVERGED);
 
-        let keeper = wait_for_advice(&cluster, &cluster.all());
+        // Each has its own value, so the operator must choose.
+        for member in cluster.all() {
+            wait::until("the status shows the key", || {
+                status_text(&cluster, member).matches(r#"lacks ("key")"#).count() >= 2
+            });
+        }
         let put = json!({"key": b64(b"later")});
         wait::until("writes are rejected", || {
             post(cluster.address(HEALTHY), "/v3/kv/put", &put).error() == CORRUPT
@@ -130,9 +135,17 @@ fn one_against_one_stops_writes_and_keeps_both_versions() {
             assert_eq!(cluster.server(member).metric("solder_current"), Some(0.0));
         }
 
-        let kept = local_value(&cluster, keeper, "key");
-        let rejoined = follow_advice(&mut cluster, keeper);
-        assert_eq!(cluster.value(rejoined, "key"), kept);
+        // The conflict outlasts a restart without the other member.
+        let file = cluster.data_dir(HEALTHY).join("db/conflicts.json");
+        wait::until("the conflict is saved", || file.exists());
+        cluster.stop(DIVERGED);
+        cluster.stop(HEALTHY);
+        cluster.spawn(HEALTHY);
+        cluster.server(HEALTHY).wait_for_condition("data-conflict");
+        cluster.spawn(DIVERGED);
+
+        let rejoined = follow_advice(&mut cluster, HEALTHY);
+        assert_eq!(cluster.value(rejoined, "key").as_deref(), Some("right"));
     }
 }
 

@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use solder_base::types::{
-    AlarmAction, AlarmRequest, Command, CompareValue, DeleteRangeRequest, Entry, EntryId, Index,
-    KeyRange, KeyRev, LeaseId, Payload, ProposalId, TxnOp, TxnRequest, USERS_ROW, limits,
+    AlarmAction, AlarmRequest, Bytes, Command, CompareValue, DeleteRangeRequest, Entry, EntryId,
+    Index, KeyRange, KeyRev, LeaseId, Payload, ProposalId, PutRequest, TxnOp, TxnRequest,
+    USERS_ROW, limits,
 };
 
 use super::records::Choice;
@@ -275,21 +276,27 @@ impl Salvaged {
             return Ok(());
         }
 
-        // An alarm could reject the commands. A restore drops all alarms anyway.
-        for (member, kind) in Vec::from_iter(self.store.alarms()) {
-            self.run(&Command::Alarm(AlarmRequest {
-                action: AlarmAction::Deactivate,
-                member,
-                kind,
-            }))?;
-        }
-
+        self.clear_alarms()?;
         let omitted = Vec::from_iter(self.losses.iter().filter_map(Loss::omitted_key).cloned());
         for range in omitted.into_iter().map(KeyRange::single) {
             self.run(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }))?;
         }
 
         Ok(self.run(&Command::Compact { revision: self.store.revision() })?)
+    }
+
+    pub(crate) fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), StoreError> {
+        self.clear_alarms()?;
+        self.run(&Command::Put(PutRequest { key, value, ..PutRequest::default() }))
+    }
+
+    /// An alarm could reject a command. A restore drops all alarms anyway.
+    fn clear_alarms(&mut self) -> Result<(), StoreError> {
+        for (member, kind) in Vec::from_iter(self.store.alarms()) {
+            let action = AlarmAction::Deactivate;
+            self.run(&Command::Alarm(AlarmRequest { action, member, kind }))?;
+        }
+        Ok(())
     }
 
     fn run(&mut self, command: &Command) -> Result<(), StoreError> {

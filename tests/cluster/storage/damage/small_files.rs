@@ -122,7 +122,8 @@ impl House {
 
             let is_history = file.starts_with("past/2");
             let has_no_content = file.ends_with("LOCK") || file.ends_with(".restarts");
-            let is_recreated = file == "devices.live" || file.starts_with("tls/client.");
+            let is_recreated = ["devices.live", "past/outputs.json"].contains(&file)
+                || file.starts_with("tls/client.");
             if !is_history && !has_no_content && !is_recreated {
                 self.wait_for_report(file);
             }

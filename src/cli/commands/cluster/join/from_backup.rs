@@ -80,7 +80,7 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     if action == Action::Join {
         check_offline()?;
         invitation::check(&parsed)?;
-        if is_other_cluster(&backup, ca.as_ref(), &parsed)? {
+        if is_other_cluster(&board.settings, &backup, ca.as_ref(), &parsed)? {
             warn_of_other_cluster(file, &part.record.name);
             if !args.yes && !args.dry_run {
                 prompt::require_consent("Join anyway?", "To join anyway, pass --yes")?;
@@ -138,7 +138,12 @@ fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<Board
 }
 
 /// A recovery may replace the CA, so another CA proves nothing.
-fn is_other_cluster(backup: &Backup, ca: Option<&CaBackup>, url: &JoinUrl) -> CliResult<bool> {
+fn is_other_cluster(
+    settings: &Settings,
+    backup: &Backup,
+    ca: Option<&CaBackup>,
+    url: &JoinUrl,
+) -> CliResult<bool> {
     if ca.is_some_and(|ca| Some(&ca.ca_fingerprint()) == url.ca_fingerprint()) {
         return Ok(false);
     }
@@ -148,7 +153,7 @@ fn is_other_cluster(backup: &Backup, ca: Option<&CaBackup>, url: &JoinUrl) -> Cl
         let boards = async_io::block_on(registered_boards(url)).unwrap_or_default();
         hosts = boards.into_iter().flat_map(|board| board.urls).collect();
     }
-    Ok(is_backups_cluster(backup, &hosts)? == Some(false))
+    Ok(is_backups_cluster(settings, backup, &hosts)? == Some(false))
 }
 
 fn warn_of_other_cluster(file: &Path, name: &str) {

@@ -76,7 +76,7 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     print_probe(&probe);
     if !args.yes {
         prompt::require_consent(
-            "Are all other boards powered off, or permanently lost?",
+            "Are all other boards stopped, powered off, or permanently lost?",
             "Power off the other boards, then confirm that with --yes",
         )?;
     }

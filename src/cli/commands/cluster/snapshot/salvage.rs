@@ -1,6 +1,6 @@
 //! `snapshot salvage`: saves the readable part of a damaged data directory as a snapshot.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
@@ -86,7 +86,7 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
     let local_ca = args.with_authority.then(read_ca).transpose()?;
 
     let progress = Progress::start("salvage");
-    let salvage = Salvage::read(&args.data_dir, &args.file, args.keep_doubtful)?;
+    let mut salvage = Salvage::read(&args.data_dir, &args.file, args.keep_doubtful)?;
     let losses = salvage.losses().iter().map(LossReport::new).collect();
     let mut report = SalvageReport { losses, file: None, authority_file: None };
 
@@ -98,6 +98,7 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
     }
 
     let scope = if local_ca.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
+    keep_outputs_off(&mut salvage, &args.data_dir)?;
     salvage.save(scope)?;
     drop(progress);
     report.file = Some(args.file.display().to_string());
@@ -109,4 +110,20 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
     }
     session.printer().print(&report)?;
     ca_path.map(drop)
+}
+
+/// The snapshot may go to a new SD card, which knows the outputs only from its keys.
+#[cfg(feature = "gpio")]
+fn keep_outputs_off(salvage: &mut Salvage, data_dir: &Path) -> CliResult {
+    let runtime_dir = Path::new(crate::support::long_running::SERVER_RUNTIME_DIR);
+    let read = |dir: &Path| Some(solder_devices::saved_keys_of_stopped_outputs(dir, runtime_dir));
+    for (key, value) in solder_backup::data_dir::inspect(data_dir, read).unwrap_or_default() {
+        salvage.put(key, value)?;
+    }
+    Ok(())
+}
+
+#[cfg(not(feature = "gpio"))]
+fn keep_outputs_off(_: &mut Salvage, _: &Path) -> CliResult {
+    Ok(())
 }

@@ -74,7 +74,7 @@ impl GuardFile {
         self.wanted.get(name)?.limit.as_deref()
     }
 
-    /// Returns an output's limit if it is from before a rewind, and the cluster lacks it.
+    /// Returns an output's limit if it is from before a rewind, and the cluster may lack it.
     pub(crate) fn carried_limit(&self, name: &str) -> Option<&str> {
         self.wanted.get(name).filter(|guard| guard.is_limit_carried)?.limit.as_deref()
     }
