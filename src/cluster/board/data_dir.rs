@@ -131,7 +131,11 @@ impl DataDir {
             sync_directory(&self.path)?;
         }
 
-        WalDirectory::remove_files(&self.wal())?;
+        if swap::has_external_wal(&self.path) {
+            WalDirectory::remove_files(&self.wal())?;
+        } else {
+            if_exists(fs::remove_dir_all(self.wal()))?;
+        }
         for folder in [TLS, DB] {
             if_exists(fs::remove_dir_all(self.path.join(folder)))?;
         }

@@ -102,7 +102,7 @@ impl ContentSwap {
     /// cases.
     pub fn commit(&self, source: &Path) -> io::Result<PathBuf> {
         prepare_source(source)?;
-        if self.has_external_wal() {
+        if has_external_wal(&self.dir) {
             // Without it, step 5 would leave the old WAL in place.
             DirBuilder::new().recursive(true).mode(0o700).create(source.join(WAL))?;
             sync_directory(source)?;
@@ -120,7 +120,7 @@ impl ContentSwap {
         sync_directory(&self.dir)?;
 
         for name in list_member_last(&self.dir)?.iter().rev() {
-            if name == WAL && self.has_external_wal() {
+            if name == WAL && has_external_wal(&self.dir) {
                 self.copy_wal(&self.dir, &outgoing)?;
             } else if is_swapped(&self.dir, &name.to_string_lossy()) || new_names.contains(name) {
                 move_durably(&self.dir.join(name), &outgoing.join(name))?;
@@ -171,7 +171,7 @@ impl ContentSwap {
 
         if !is_committed {
             if has_outgoing {
-                if self.has_external_wal() {
+                if has_external_wal(&self.dir) {
                     // The original is unchanged, and the copy may be incomplete.
                     if_exists(fs::remove_dir_all(outgoing.join(WAL)))?;
                 }
@@ -200,7 +200,7 @@ impl ContentSwap {
         let was_empty = fs::remove_dir(source).is_ok();
         if !was_empty {
             for name in list_member_last(source)? {
-                if name == WAL && self.has_external_wal() {
+                if name == WAL && has_external_wal(&self.dir) {
                     self.replace_external_wal(source)?;
                 } else {
                     move_durably(&source.join(&name), &self.dir.join(&name))?;
@@ -210,11 +210,6 @@ impl ContentSwap {
             fs::remove_dir(source)?;
         }
         sync_directory(&self.dir)
-    }
-
-    fn has_external_wal(&self) -> bool {
-        let wal = self.dir.join(WAL);
-        wal.is_dir() && (wal.is_symlink() || is_mount_point(&wal))
     }
 
     /// This starts again after a power cut, until the WAL has left `source` in one rename.
@@ -299,6 +294,12 @@ fn may_move_foreign(dir: &Path, name: &str) -> bool {
     let owner = |metadata: fs::Metadata| metadata.uid();
     !is_mount_point(dir)
         && fs::symlink_metadata(dir.join(name)).map(owner).ok() == fs::metadata(dir).map(owner).ok()
+}
+
+/// Returns whether the WAL of a data directory is behind a mount point or a link.
+pub(super) fn has_external_wal(dir: &Path) -> bool {
+    let wal = dir.join(WAL);
+    wal.is_dir() && (wal.is_symlink() || is_mount_point(&wal))
 }
 
 fn is_mount_point(dir: &Path) -> bool {

@@ -108,11 +108,13 @@ impl EngineState {
     /// Forgets a remembered conflict once the statement of `peer` has replaced it with current
     /// evidence. Raft has compared the histories before any statement arrives.
     pub(crate) fn review_remembered(&mut self, peer: NodeId, is_intact: bool) {
+        // A failed check on either side shows who was wrong.
+        let is_settled = !is_intact || self.is_repairing();
         let ConflictState { comparison, remembered, .. } = &mut self.conflict;
         remembered.retain(|&id, difference| match *difference {
             Difference::History => id != peer,
             Difference::Results(index) => {
-                let is_known = !is_intact || comparison.dissenters().any(|other| other == id);
+                let is_known = is_settled || comparison.dissenters().any(|other| other == id);
                 !comparison.is_confirmed(index) && (id != peer || !is_known)
             }
         });
