@@ -102,12 +102,18 @@ impl WriteCollector {
         if self.list.writes.len() == WRITES_MAX {
             self.list.writes.pop_front();
         }
-        self.list.writes.push_back(Write {
-            revision: record.rev.main.0,
-            name,
-            key_crc,
-            value_crc: (!record.tombstone).then(|| crc32fast::hash(&record.value)),
-        });
+        let value_crc = (!record.tombstone).then(|| crc32fast::hash(self.essence(record)));
+        self.list.writes.push_back(Write { revision: record.rev.main.0, name, key_crc, value_crc });
+    }
+
+    /// After a restart, a board writes a client's "off for 1h" again as "off". So only the first word
+    /// of a device's command is compared.
+    fn essence<'a>(&self, record: &'a RevRecord) -> &'a [u8] {
+        let devices = self.devices.as_ref();
+        let is_command =
+            devices.is_some_and(|(devices, _)| devices.acknowledgement_of(&record.key).is_some());
+        let mut words = record.value.split(|byte| is_command && *byte == b' ');
+        words.next().unwrap_or_default()
     }
 
     fn is_automatic(&mut self, record: &RevRecord) -> bool {

@@ -59,7 +59,10 @@ impl Health {
 
 fn describe_problem(engine: &Engine) -> String {
     let own = engine.display_name(engine.id());
-    let others = list_boards(engine, rivals(engine));
+    let mut others = Vec::from_iter(rivals(engine).into_iter().map(|id| engine.display_name(id)));
+    others.sort_by(|left, right| natural_order(left, right));
+    let others = list(&others);
+
     if engine.has_history_conflict() {
         format!(
             "{own} and {others} have different writes, because a board has lost the end of its WAL"
@@ -149,12 +152,6 @@ impl Copies<'_> {
     }
 }
 
-fn list_boards(engine: &Engine, ids: BTreeSet<NodeId>) -> String {
-    let mut names = Vec::from_iter(ids.into_iter().map(|id| engine.display_name(id)));
-    names.sort_by(|left, right| natural_order(left, right));
-    list(&names)
-}
-
 fn list(items: &[impl Borrow<str>]) -> String {
     let shown = items[..items.len().min(LISTED_MAX)].join(", ");
     if items.len() > LISTED_MAX { shown + ", ..." } else { shown }
@@ -175,9 +172,8 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
     );
     let choice = if !copies.unheard.is_empty() {
         format!(
-            "make sure that {} is online, and wait until `solder status` names the board to keep. \
-             If it names none, {choose_yourself}",
-            list_boards(engine, copies.unheard.clone())
+            "once all boards are online, wait until `solder status` names the board to keep. If it \
+             names none, {choose_yourself}"
         )
     } else if let Some(best) = copies.complete() {
         let best = engine.display_name(best);

@@ -235,7 +235,8 @@ fn the_end_of_a_conflict() {
     kitchen.kill();
     cut_power(&shed).drop_from_wal(FIRST_LOST);
     shed.systemctl("restart");
-    relays.wait_until_on("radiator");
+    wait_for_value(&shed, "devices/shed/filter/set", "off");
+    wait_for_value(&shed, "devices/shed/stove/limit", "while shed/mains off");
 
     // What the voter has written since is its own work, and so does not count.
     kitchen.systemctl("restart");
