@@ -82,7 +82,7 @@ impl Cause {
     }
 }
 
-/// Tells whether a result of [`Cause::name`] stands for the board's own decision, and not for a
+/// Tells whether a value of the key `reason` stands for the board's own decision, and not for a
 /// client. A press of a button counts as the board's decision.
 pub fn is_automatic_cause(name: &str) -> bool {
     const PREFIXES: [&str; 5] =
