@@ -117,7 +117,8 @@ fn read(data_dir: &Path) -> Content {
 }
 
 impl DeviceAgent {
-    /// Starts to write the file if the outputs have changed. The next change repeats a failed write.
+    /// Starts to write the file if the outputs have changed. The next change repeats a failed
+    /// write.
     pub(super) fn record_known_outputs(&mut self) {
         let known = &mut self.known;
         if known.is_writing {

@@ -308,8 +308,9 @@ impl StateFiles {
     }
 }
 
-/// Returns the key `saved` of each output that was off when the server of `data_dir` stopped. A disk
-/// that rejects writes may lack this state, and a reboot loses it. `runtime_dir` is the service's.
+/// Returns the key `saved` of each output that was off when the server of `data_dir` stopped. A
+/// disk that rejects writes may lack this state, and a reboot loses it. `runtime_dir` is the
+/// service's.
 pub fn saved_keys_of_stopped_outputs(data_dir: &Path, runtime_dir: &Path) -> Vec<(Bytes, Bytes)> {
     let (Ok(member), Some(board)) = (board::member_id(data_dir), board::member_name(data_dir))
     else {

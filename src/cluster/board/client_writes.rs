@@ -106,8 +106,8 @@ impl WriteCollector {
         self.list.writes.push_back(Write { revision: record.rev.main.0, name, key_crc, value_crc });
     }
 
-    /// After a restart, a board writes a client's "off for 1h" again as "off". So only the first word
-    /// of a device's command is compared.
+    /// After a restart, a board writes a client's "off for 1h" again as "off". So only the first
+    /// word of a device's command is compared.
     fn essence<'a>(&self, record: &'a RevRecord) -> &'a [u8] {
         let devices = self.devices.as_ref();
         let is_command =

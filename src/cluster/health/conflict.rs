@@ -1,8 +1,8 @@
 //! Explains a conflict between the members' data, and how to end it with the least loss.
 //!
 //! No text blames a board, because Solder cannot tell which is wrong. The advice names a copy
-//! only if that copy has every client write of all other copies. Otherwise the operator must choose.
-//! All boards compare the same lists, so they give the same advice.
+//! only if that copy has every client write of all other copies. Otherwise the operator must
+//! choose. All boards compare the same lists, so they give the same advice.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,8 +5,8 @@
 //! of date, so `finish_startup` corrects the result after the first read from the cluster. Both
 //! also restore pulse counters, and the free lines that commands have turned into devices.
 //!
-//! `device::saving` chooses among the copies of an output's state, and `rewind` handles a store that
-//! is older than what the board knew.
+//! `device::saving` chooses among the copies of an output's state, and `rewind` handles a store
+//! that is older than what the board knew.
 
 use std::time::Duration;
 

@@ -66,8 +66,8 @@ impl WalDirectory {
         Ok(WalDirectory { path, writable: false, files: BTreeMap::new() })
     }
 
-    /// Lists the WAL's files in `path`, including damaged and unfinished segments. The directory may
-    /// be the root of another disk, and have other files too.
+    /// Lists the WAL's files in `path`, including damaged and unfinished segments. The directory
+    /// may be the root of another disk, and have other files too.
     pub fn files_in(path: &Path) -> io::Result<Vec<PathBuf>> {
         let mut files = Vec::new();
         for entry in if_exists(fs::read_dir(path))?.into_iter().flatten() {
