@@ -7,6 +7,7 @@ pub mod dbus;
 pub mod input;
 pub mod key_limits;
 pub mod logging;
+pub mod order;
 pub mod secret;
 pub mod signal;
 pub mod system;

@@ -11,6 +11,7 @@ use smol::Task;
 use solder_api::{
     Api, Frontend, poll_after_scrapes, serve_board_calls, watch_revocations, watch_wear,
 };
+use solder_base::order::move_to_front;
 use solder_base::system::{is_own_address, local_server};
 use solder_cluster::member::{Cluster, Member};
 use solder_config::{ListenUrl, Settings};
@@ -57,7 +58,7 @@ impl Listeners {
     pub(super) fn publish_addresses(&self) -> Option<UnixDatagram> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().filter_map(tcp_address).collect();
         // The addresses that this board has now come first.
-        addresses.sort_by_key(|address| !is_own_address(address.ip()));
+        move_to_front(&mut addresses, |address| is_own_address(address.ip()));
 
         match local_server::announce(&addresses) {
             Ok(socket) => socket,

@@ -17,6 +17,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input;
+use solder_base::order::move_to_back;
 
 use super::gate::{parse_gates, parse_level_test, split_at_while, write_windows};
 use super::{
@@ -189,7 +190,7 @@ fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
 /// unchanged. Windows come last, and a single comparison never ends in a level.
 fn write_conditions(f: &mut fmt::Formatter<'_>, gates: &[Gate]) -> fmt::Result {
     let mut ordered: Vec<&Gate> = gates.iter().collect();
-    ordered.sort_by_key(|gate| gate.windows().is_some());
+    move_to_back(&mut ordered, |gate| gate.windows().is_some());
     for gate in ordered {
         write!(f, " while {gate}")?;
     }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 use async_io::Timer;
 use rustls::ServerConfig;
 use solder_base::blocking::unblock;
+use solder_base::order::move_to_front;
 use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
@@ -187,7 +188,7 @@ impl Certificates {
     fn certificate_names(&self) -> Vec<String> {
         let preferred = self.preferred_addresses();
         let mut addresses = addresses();
-        addresses.sort_by_key(|address| !preferred.contains(address));
+        move_to_front(&mut addresses, |address| preferred.contains(address));
 
         let names = https_names::by_usefulness(&host_name(), &self.engine.name(), &addresses);
 

@@ -11,6 +11,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use serde_json::{Value, json};
 use solder_base::input::natural_order;
+use solder_base::order::move_to_front;
 use solder_base::signal::join_all;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
@@ -127,7 +128,7 @@ pub(crate) async fn run(
     }
 
     // Boards with a problem come first.
-    boards.sort_by_key(|board| board["error"].is_null());
+    move_to_front(&mut boards, |board| !board["error"].is_null());
 
     let via = member_name(members, list.header.map_or(0, |header| header.member_id));
     let report = PerfReport { version: env!("CARGO_PKG_VERSION"), via, put, get, boards };

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 use solder_base::input::natural_order;
+use solder_base::order::move_to_back;
 use solder_device_logic::controller::STARTUP_CAUSE;
 use solder_device_logic::{
     BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview, PendingLevel,
@@ -139,7 +140,7 @@ fn device_rows(overview: &Overview, layout: Layout) -> Vec<[String; 7]> {
     // devices.
     let mut devices = Vec::from_iter(&overview.devices);
     devices.sort_by(|(left, _), (right, _)| board_order(left, right));
-    devices.sort_by_key(|(name, state)| {
+    move_to_back(&mut devices, |(name, state)| {
         name.split_once('/').is_some_and(|(_, name)| name == state.line)
     });
     for (name, state) in devices {

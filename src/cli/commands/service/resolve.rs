@@ -10,6 +10,7 @@ use async_io::Timer;
 use clap::Args;
 use serde::Serialize;
 use solder_base::input::write_duration;
+use solder_base::order::move_to_back;
 use solder_base::signal::within;
 use solder_client::client::ErrorKind;
 use solder_services::{Instance, InstanceId};
@@ -113,7 +114,7 @@ fn healthy_instances<'a>(
     }
 
     instances.retain(|(_, _, instance)| has_tags(instance, &args.tags));
-    instances.sort_by_key(|(_, _, instance)| instance.is_standby());
+    move_to_back(&mut instances, |(_, _, instance)| instance.is_standby());
 
     // Several boards can register the same address, for example that of a printer.
     let mut addresses = BTreeSet::new();

@@ -21,6 +21,8 @@ mod stored;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use solder_base::order::move_to_front;
+
 pub(super) use self::automation::{RuleChange, RunningAutomation};
 pub(super) use self::editing::Edits;
 use self::legacy::LegacyState;
@@ -236,7 +238,7 @@ impl RuleSet {
         }
 
         // Among simultaneous changes, other rules beat wires, and then the last key wins.
-        changes.sort_by_key(|change| self.members[&change.part].wire().is_none());
+        move_to_front(&mut changes, |change| self.members[&change.part].wire().is_some());
         changes
     }
 

@@ -2,6 +2,7 @@
 //!
 //! A shell comment precedes each command after which an output can be on more often.
 
+use solder_base::order::move_to_front;
 use solder_device_logic::{Automation, DeviceName, Gate, KeyPart, Limit, Rule};
 
 use super::quote;
@@ -11,7 +12,7 @@ use super::stored_keys::{StoredKey, StoredKeys};
 pub(super) fn script(removed: &DeviceName, stored: &StoredKeys) -> Option<String> {
     // Limits and modes restrain the rules, so they are removed last.
     let mut keys: Vec<&StoredKey> = stored.naming(removed).collect();
-    keys.sort_by_key(|key| !key.part.is_automation());
+    move_to_front(&mut keys, |key| key.part.is_automation());
 
     let mut lines = Vec::new();
     for key in keys {
