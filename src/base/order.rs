@@ -21,7 +21,7 @@ mod tests {
 
     #[test]
     fn both_groups_keep_their_order() {
-        let is_even = |number: &u8| number % 2 == 0;
+        let is_even = |number: &u8| number.is_multiple_of(2);
 
         let mut numbers = vec![5, 4, 1, 8, 3, 2];
         move_to_front(&mut numbers, is_even);
