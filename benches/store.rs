@@ -24,9 +24,7 @@ use solder_base::types::{
     Bytes, ClusterId, Command, Entry, EntryId, Index, KeyRange, Membership, NodeId, Payload,
     ProposalId, PutRequest, RangeRequest,
 };
-use solder_raft_store::store::{
-    Backend, Lmdb, LmdbOptions, Options, RangeCursor, SliceLimits, Store,
-};
+use solder_mvcc::store::{Backend, Lmdb, LmdbOptions, Options, RangeCursor, SliceLimits, Store};
 
 const VALUE_BYTES: usize = 128;
 /// Each figure is the median of this many rounds.

@@ -15,7 +15,7 @@ use solder_base::types::{
     Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload,
     ProposalId, PutRequest,
 };
-use solder_raft_store::wal::{Options, Record, StoreCheckpoint, Wal, WalDirectory};
+use solder_wal::{Options, Record, StoreCheckpoint, Wal, WalDirectory};
 use test_support::sim_disk::SimDisk;
 
 const RECORD_BYTES: usize = 200;
@@ -48,7 +48,7 @@ fn options() -> Options {
     }
 }
 
-fn open<D: solder_raft_store::wal::Disk>(disk: D) -> Wal<D> {
+fn open<D: solder_wal::Disk>(disk: D) -> Wal<D> {
     let members = members();
     let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
     Wal::open(disk, options(), known, fastrand::Rng::with_seed(1)).expect("an empty disk").0
@@ -69,12 +69,7 @@ fn record(index: u64) -> Record {
 
 /// Writes `count` records, beginning with `index`, and syncs them as one group. Then releases the
 /// log up to `index`, as for a store that keeps up.
-fn group<D: solder_raft_store::wal::Disk>(
-    wal: &mut Wal<D>,
-    index: u64,
-    count: u64,
-    members: &Membership,
-) {
+fn group<D: solder_wal::Disk>(wal: &mut Wal<D>, index: u64, count: u64, members: &Membership) {
     let records: Vec<Record> = (index..index + count).map(record).collect();
     wal.write(&records, members).expect("room");
     wal.sync().expect("a good disk");

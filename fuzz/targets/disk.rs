@@ -8,9 +8,9 @@ use std::fs;
 
 use sha2::{Digest, Sha256};
 use solder_base::types::{ClusterId, Index, Membership, NodeId};
-use solder_raft_store::snapshot::{self, BlockReader, RestoreOptions};
-use solder_raft_store::store::LmdbOptions;
-use solder_raft_store::wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory, peek};
+use solder_mvcc::store::LmdbOptions;
+use solder_replica::snapshot::{self, BlockReader, RestoreOptions};
+use solder_wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory, peek};
 use tempfile::TempDir;
 
 /// Returns a temporary directory, in memory if possible, because its files need not survive.
@@ -54,7 +54,7 @@ pub fn wal_records(data: &[u8]) {
 }
 
 /// Returns a segment with these records as its only batch, and with valid checksums. For the
-/// format, see `src/raft_store/wal/header.rs` and `src/raft_store/wal/batch.rs`.
+/// format, see `src/core/wal/header.rs` and `src/core/wal/batch.rs`.
 fn segment_with(records: u32, payload: &[u8]) -> Vec<u8> {
     const SEED: u32 = 7;
     let block = BLOCK as usize;

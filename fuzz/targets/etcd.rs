@@ -6,7 +6,7 @@
 use std::fs;
 
 use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use solder_raft_store::snapshot;
+use solder_replica::snapshot;
 
 use super::disk::{options, temp_dir};
 

@@ -13,9 +13,7 @@ use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload,
     ProposalId, Term,
 };
-use solder_raft_store::raft::{
-    Envelope, InitialState, Message, Node, Options, RejectReason, WriteTicket,
-};
+use solder_raft::{Envelope, InitialState, Message, Node, Options, RejectReason, WriteTicket};
 
 const ME: NodeId = NodeId(1);
 

@@ -12,8 +12,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{ClusterId, NodeId};
 use solder_cluster::board::{self, record};
-use solder_raft_store::snapshot::{self, InternalKey, InternalKeys, Replay};
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
+use solder_replica::snapshot::{self, InternalKey, InternalKeys, Replay};
 
 use crate::drain::{DrainTable, DrainTarget};
 

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::reserved::DRAINS_PREFIX;
 use solder_base::types::{Bytes, Error, KeyRange, NodeId, Revision};
 use solder_cluster::member::Cluster;
-use solder_raft_store::store::{RecordRef, RevRecord};
+use solder_mvcc::store::{RecordRef, RevRecord};
 
 use crate::drain::DrainTarget;
 use crate::{Instance, InstanceId, SERVICES_PREFIX, dns_label, validate_name};

@@ -4,7 +4,7 @@
 //! passes each result to a callback, and logs its problems to standard error.
 
 #[macro_use(errln)]
-extern crate solder_command;
+extern crate solder_process;
 
 pub mod mirror;
 mod problem;

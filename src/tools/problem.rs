@@ -14,7 +14,7 @@ use solder_base::system::host_name;
 use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
-use solder_command::{CliError, store};
+use solder_process::{CliError, store};
 use solder_services::TASK_ERRORS_PREFIX;
 
 const TTL_S: i64 = 20;

@@ -6,7 +6,7 @@ use std::thread;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
-use solder_raft_store::snapshot::envelope;
+use solder_replica::snapshot::envelope;
 use tempfile::TempDir;
 use test_support::golden::assert_message;
 use test_support::process::open_terminal;

@@ -12,7 +12,7 @@ use solder_base::types::{
     Bytes, Compare, CompareValue, Error, KeyRange, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
 };
 use solder_device_logic::{KeyRow, txn};
-use solder_raft_store::store::check_txn;
+use solder_mvcc::store::check_txn;
 
 /// A *row* is one version of a key. A row with `tombstone` records a deletion.
 #[derive(Default)]

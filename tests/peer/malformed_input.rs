@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_lite::future;
 use futures_lite::io::AsyncWriteExt as _;
 use solder_peer::{CloseReason, Frame, MemberAddress};
-use solder_raft_store::raft::PeerMemory;
+use solder_raft::PeerMemory;
 use test_support::program;
 use test_support::runtime::{run, sleep_ms, spawn};
 use test_support::wait::until_async;

@@ -8,8 +8,8 @@
 
 use solder_base::types::{EntryId, Index, NodeId, ProcessStart, Term};
 use solder_peer::Options;
-use solder_raft_store::raft::{Envelope, Message, PeerMemory};
-use solder_raft_store::replica::PeerMessage;
+use solder_raft::{Envelope, Message, PeerMemory};
+use solder_replica::PeerMessage;
 use test_support::runtime::run;
 use test_support::wait::until_async;
 

@@ -5,7 +5,7 @@
 
 use solder_base::types::{NodeId, ProcessStart};
 use solder_peer::{CloseReason, Frame, Greeting, MemberAddress, PeerRejection, PeerTable};
-use solder_raft_store::replica::{BoardCallError, PeerMessage, PeerResponse};
+use solder_replica::{BoardCallError, PeerMessage, PeerResponse};
 use test_support::assert_contains;
 use test_support::runtime::run;
 

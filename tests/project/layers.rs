@@ -149,18 +149,18 @@ fn cli_output_does_not_import_commands() {
 
     let mut dependencies = dependencies_in("cli");
     dependencies.retain(|dependency| dependency.from == "output");
-    assert!(!dependencies.is_empty(), "found no imports in src/cli/output");
+    assert!(!dependencies.is_empty(), "found no imports in src/core/cli/output");
 
     dependencies.retain(|dependency| forbidden.contains(&dependency.to));
     assert!(
         dependencies.is_empty(),
-        "move these out of src/cli/commands, or pass them in: {dependencies:#?}"
+        "move these out of src/core/cli/commands, or pass them in: {dependencies:#?}"
     );
 }
 
-/// Returns the names under which `src/cli/lib.rs` imports items of its module `commands`.
+/// Returns the names under which `src/core/cli/lib.rs` imports items of its module `commands`.
 fn aliases_of_cli_commands() -> Vec<String> {
-    let crate_root = repo_path("src/cli/lib.rs");
+    let crate_root = repo_path("src/core/cli/lib.rs");
     let code = read(&crate_root).replace("self::", "crate::");
 
     let mut aliases = Vec::new();
@@ -221,7 +221,7 @@ fn module_path(file: &Path) -> ModulePath {
 /// `Api::write` authorizes a client's write. No other code of the API may get around it.
 #[test]
 fn only_the_write_path_of_the_api_proposes_commands() {
-    for (path, code) in sources_without_tests("src/api") {
+    for (path, code) in sources_without_tests("src/core/api") {
         let is_write_path = path.ends_with("key_writes.rs") || path.ends_with("raw_commands.rs");
         assert!(is_write_path || !code.contains(".propose"), "{}", path.display());
     }

@@ -1,4 +1,4 @@
-//! Tests of `solder-raft-store` without sockets or servers.
+//! Tests of Raft, the WAL and the store without sockets or servers.
 //!
 //! `released` checks that the store can open the databases that released versions wrote.
 

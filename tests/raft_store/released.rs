@@ -16,7 +16,7 @@ use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, KeyRange, KeyRev, LeaseId, Membership, MembershipChange,
     NodeId, Payload, ProposalId, Revision, Term,
 };
-use solder_raft_store::store::{Lmdb, LmdbOptions, Options, RevRecord};
+use solder_mvcc::store::{Lmdb, LmdbOptions, Options, RevRecord};
 use tempfile::TempDir;
 use test_support::{golden, repo_path, require};
 

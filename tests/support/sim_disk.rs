@@ -26,7 +26,7 @@ use std::{io, mem};
 
 use fastrand::Rng;
 use rustix::io::Errno;
-use solder_raft_store::wal::{Disk, Slot};
+use solder_wal::{Disk, Slot};
 
 use crate::wal::BLOCK;
 

@@ -9,7 +9,7 @@ use solder_base::types::{
     Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload,
     ProposalId, Term,
 };
-use solder_raft_store::wal::{
+use solder_wal::{
     CheckStatus, Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalCheck, WalError,
 };
 
@@ -17,7 +17,7 @@ pub const CLUSTER: ClusterId = ClusterId(0xc1);
 pub const MEMBER: NodeId = NodeId(1);
 
 /// The WAL writes whole blocks of this size.
-pub const BLOCK: usize = solder_raft_store::wal::BLOCK as usize;
+pub const BLOCK: usize = solder_wal::BLOCK as usize;
 
 /// A segment starts with two copies of its header, of one block each. Its batches follow.
 pub const SEGMENT_HEADERS_BYTES: usize = 2 * BLOCK;

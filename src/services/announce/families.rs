@@ -17,7 +17,7 @@ use solder_base::system::host_name;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_cluster::member::{Cluster, WatchStream, into_events};
 use solder_mdns::Family;
-use solder_raft_store::store::RecordRef;
+use solder_mvcc::store::RecordRef;
 
 use super::plan::LocalNames;
 use crate::names::REGISTRATION_PREFIXES;

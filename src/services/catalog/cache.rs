@@ -15,7 +15,7 @@ use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, Revision};
 use solder_client::rpc::conditions::CATALOG_TOO_LARGE;
 use solder_cluster::member::{Cluster, Waiters, WatchId, WatchStream, into_events};
-use solder_raft_store::store::RecordRef;
+use solder_mvcc::store::RecordRef;
 
 use super::entry::Board;
 use super::scope::Scope;

@@ -1,7 +1,7 @@
 //! Finds the keys under `services/` that are not valid instances. There is no I/O here.
 
 use solder_base::key_limits::{KeyFault, KeyProblem, KeyProblems};
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
 
 use crate::instance::{Instance, VALUE_BYTES_MAX};
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use solder_base::types::{Bytes, NodeId};
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
 
 use super::entry::{Board, Drain, Entry};
 use super::key_filter::KeyFilter;

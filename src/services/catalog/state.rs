@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::rc::Rc;
 
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
 
 use super::entry::{Board, Entry, Listing, Query};
 use super::probes::Endpoint;

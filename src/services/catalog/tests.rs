@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::{KeyRev, LeaseId, NodeId, Revision};
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
 
 use super::sources::Sources;
 use super::state::{CatalogState, REMOVED_MAX};

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RequestOp, TxnRequest};
 use solder_cluster::auth::MIRROR_PREFIX;
-use solder_command::store;
+use solder_process::store;
 
 /// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half.
 /// Every transaction writes the checkpoint, so it must stay small.

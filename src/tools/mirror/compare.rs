@@ -15,8 +15,8 @@
 
 use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RangeRequest};
-use solder_command::store::{self, RangeCursor};
-use solder_command::{Progress, go};
+use solder_process::store::{self, RangeCursor};
+use solder_process::{Progress, go};
 
 use super::checkpoint::Checkpoint;
 use super::order::{LeasedKeys, TargetCopy};

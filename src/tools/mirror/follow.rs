@@ -19,7 +19,7 @@ use futures_lite::future::poll_once;
 use solder_base::signal;
 use solder_client::client::{ClientError, within};
 use solder_client::rpc::{EventType, KeyValue, RangeRequest, WatchResponse};
-use solder_command::store::{self, ChangeStream};
+use solder_process::store::{self, ChangeStream};
 
 use super::writer::{BatchWriter, fits_transaction};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, checkpoint, is_copied};

@@ -18,7 +18,7 @@ use solder_client::rpc::{
     ClusterIdentityRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
     ResponseHeader,
 };
-use solder_command::store;
+use solder_process::store;
 
 use super::checkpoint::{Checkpoint, HistoryMark, Sample};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys};

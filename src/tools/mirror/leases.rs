@@ -12,7 +12,7 @@ use solder_client::rpc::{
     self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
     StreamCall as _,
 };
-use solder_command::store;
+use solder_process::store;
 
 use super::{MirrorError, MirrorResult, OnSide as _, Route};
 

@@ -41,8 +41,8 @@ use futures_lite::future::or;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, Options};
 use solder_cluster::auth::MIRROR_PREFIX;
-use solder_command::backoff::{Backoff, RECONNECT};
-use solder_command::{CliError, CliResult, ErrorCode, child, go};
+use solder_process::backoff::{Backoff, RECONNECT};
+use solder_process::{CliError, CliResult, ErrorCode, child, go};
 use solder_programs::alert::ALERTS;
 use solder_services::TASK_ERRORS_PREFIX;
 

@@ -17,7 +17,7 @@
 
 use solder_base::types::Bytes;
 use solder_client::rpc::KeyValue;
-use solder_command::{Progress, store};
+use solder_process::{Progress, store};
 
 use super::writer::BatchWriter;
 use super::{MirrorResult, OnSide as _, Side};

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use solder_base::types::{AuthError, Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, ErrorKind, Options};
 use solder_client::rpc::{RangeRequest, ResponseHeader};
-use solder_command::{CliError, ErrorCode, store};
+use solder_process::{CliError, ErrorCode, store};
 
 use super::remote;
 

@@ -14,7 +14,7 @@
 use solder_base::types::KeyRange;
 use solder_client::rpc::{KeyValue, ResponseHeader};
 use solder_cluster::auth::MIRROR_PREFIX;
-use solder_command::{go, store};
+use solder_process::{go, store};
 
 use super::checkpoint::{self, Checkpoint, HistoryMark};
 use super::identity::{cluster_id, has_history, source_mismatch};

@@ -13,7 +13,7 @@ use solder_base::types::Bytes;
 use solder_base::types::limits::KEY_BYTES_MAX;
 use solder_client::client::ClientError;
 use solder_client::rpc::{Compare, KeyValue, RequestOp};
-use solder_command::store::{self, delete, mod_revision_is, put};
+use solder_process::store::{self, delete, mod_revision_is, put};
 
 use super::job::Job;
 use super::keys::{ClientResult, KeyKind, Queue, UNMOVABLE};

@@ -5,7 +5,7 @@
 
 use solder_base::types::Bytes;
 use solder_client::rpc::{Compare, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use solder_command::store::{self, mod_revision_is};
+use solder_process::store::{self, mod_revision_is};
 
 use super::keys::{Attempts, ClientResult, KeyKind, Queue};
 

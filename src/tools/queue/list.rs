@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::Client;
-use solder_command::{CliResult, store};
+use solder_process::{CliResult, store};
 
 use super::keys::{Attempts, KeyKind, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
 

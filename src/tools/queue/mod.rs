@@ -10,7 +10,7 @@ mod transitions;
 
 use solder_base::types::{Bytes, KeyRange, hex};
 use solder_cluster::board::random_secret;
-use solder_command::{CliError, CliResult, ErrorCode, store};
+use solder_process::{CliError, CliResult, ErrorCode, store};
 
 use self::keys::KeyKind;
 pub use self::keys::{Queue, QueueName};

@@ -23,9 +23,9 @@ use solder_base::input;
 use solder_base::signal::{Signal, returning, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
-use solder_command::backoff::RECONNECT;
-use solder_command::child::Child;
-use solder_command::{CliError, CliResult, ErrorCode, child, go, store, turn};
+use solder_process::backoff::RECONNECT;
+use solder_process::child::Child;
+use solder_process::{CliError, CliResult, ErrorCode, child, go, store, turn};
 
 use super::job::{Job, NextJob};
 use super::keys::{KeyKind, QUEUES, Queue, WORKER_LOST};

@@ -17,7 +17,7 @@ use std::time::Duration;
 use solder_base::{input, system};
 use solder_client::client::equal;
 use solder_client::rpc::{Compare, CompareOperand, CompareTarget, KeyValue, RequestOp, TxnRequest};
-use solder_command::store::{self, delete, mod_revision_is, put};
+use solder_process::store::{self, delete, mod_revision_is, put};
 
 use super::job::Job;
 use super::keys::{ClientResult, KeyKind, Queue};

@@ -31,8 +31,8 @@ use async_io::Timer;
 use futures_lite::future::or;
 use sd_notify::NotifyState;
 use serde::Serialize;
-use solder_command::backoff::jitter;
-use solder_command::{CliResult, child};
+use solder_process::backoff::jitter;
+use solder_process::{CliResult, child};
 
 pub use self::file::{OutputFile, ReloadCommands};
 use self::render_loop::RenderLoop;

@@ -8,8 +8,8 @@ use memchr::memmem;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::MemberListRequest;
-use solder_command::go;
-use solder_command::store::{RangeCursor, range_at};
+use solder_process::go;
+use solder_process::store::{RangeCursor, range_at};
 
 /// Limits the data that a template reads. All of it is held in memory, along with the output.
 const BYTES_MAX: usize = 16 << 20;

@@ -15,9 +15,9 @@ use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
 use solder_client::client::{Client, ClientError};
-use solder_command::backoff::{Backoff, RECONNECT, RERUN, jitter};
-use solder_command::store::{self, ChangeStream};
-use solder_command::{CliResult, child};
+use solder_process::backoff::{Backoff, RECONNECT, RERUN, jitter};
+use solder_process::store::{self, ChangeStream};
+use solder_process::{CliResult, child};
 
 use super::RenderReport;
 use super::file::OutputFile;

@@ -10,7 +10,7 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use solder_base::input;
 use solder_client::client::Client;
-use solder_command::{CliError, CliResult, ErrorCode, go};
+use solder_process::{CliError, CliResult, ErrorCode, go};
 
 use super::filters::{self, BYTE_ORDER_MARK, require_defined};
 use super::functions::RenderContext;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use solder_base::dbus;
 use solder_client::client::ClientError;
-use solder_command::CliError;
+use solder_process::CliError;
 
 use super::settings::SettingError;
 

@@ -17,7 +17,7 @@ use smol::channel::{self, Sender};
 use solder_base::signal::{Signal, returning, within};
 use solder_client::client::ClientError;
 use solder_client::rpc::KeyValue;
-use solder_command::store;
+use solder_process::store;
 
 use super::error::{Result, SingletonError};
 use super::floating_ip::FloatingIp;

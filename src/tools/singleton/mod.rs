@@ -29,7 +29,7 @@ mod tool;
 mod unit;
 
 use solder_client::client::Client;
-use solder_command::{CliError, CliResult, Status};
+use solder_process::{CliError, CliResult, Status};
 
 use self::error::{Retry, SingletonError};
 use self::state_dir::StateDir;

@@ -19,7 +19,7 @@ use solder_base::input;
 use solder_base::signal::{returning, within};
 use solder_client::client::{Client, Turn};
 use solder_client::rpc::KeyValue;
-use solder_command::child;
+use solder_process::child;
 use solder_services::SingletonKeys;
 
 use super::Connect;

@@ -18,9 +18,9 @@ use super::document::DOCUMENT;
 /// The web UI's private routes, Consul's API, the 404 for etcd v2, and etcd's old prefix for `/v3/`.
 const UNDESCRIBED_ROUTES: [&str; 4] = ["/page", "/v1", "/v2/keys", "/v3beta/"];
 
-/// Returns the code of a file in `src/api`, without comments and unit tests.
+/// Returns the code of a file in `src/core/api`, without comments and unit tests.
 fn read_source(file: &str) -> String {
-    let text = fs::read_to_string(repo_path("src/api").join(file)).expect(file);
+    let text = fs::read_to_string(repo_path("src/core/api").join(file)).expect(file);
     let lines = text.lines().take_while(|line| *line != "#[cfg(test)]");
     let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
     code.join("\n")

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use solder_base::types::{Error, Revision};
 use solder_cluster::member::Member;
-use solder_raft_store::store::{Fault, SimBackend};
+use solder_mvcc::store::{Fault, SimBackend};
 use test_support::golden;
 use test_support::runtime::eventually;
 use test_support::sim_disk::Faults;

@@ -15,8 +15,8 @@ use solder_base::types::{
 use solder_cluster::board::Options;
 use solder_cluster::member::{FatalError, Member, OpenedMember};
 use solder_cluster::startup;
+use solder_mvcc::store::{RevRecord, SimBackend};
 use solder_peer::Peers;
-use solder_raft_store::store::{RevRecord, SimBackend};
 use tempfile::{TempDir, tempdir};
 use test_support::runtime::{eventually, run, sleep_ms, spawn};
 use test_support::sim_disk::SimDisk;

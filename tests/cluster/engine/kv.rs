@@ -7,7 +7,7 @@ use solder_base::types::{
     Command, Error, KeyRange, OpOutcome, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
 use solder_cluster::member::Member;
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
 use tempfile::tempdir;
 
 use super::fixture::{

@@ -5,7 +5,7 @@
 
 use futures_lite::future;
 use solder_base::types::{Error, RangeRequest, Revision};
-use solder_raft_store::store::Store;
+use solder_mvcc::store::Store;
 
 use super::fixture::{SimStorage, put, run_until_exit};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use serde_json::json;
 use solder_base::types::{Command, Index, Payload};
-use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
-use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
+use solder_mvcc::store::{Lmdb, LmdbOptions, Options, Store};
+use solder_wal::{self as wal, StoreCheckpoint, WalDirectory};
 use test_support::client::b64;
 use test_support::{Cluster, require, wait};
 

@@ -11,7 +11,7 @@ use super::markdown::{code, code_block, code_list, paragraphs, table, with_full_
 use super::settings::is_settings_group;
 use crate::project::files::files_with_extension;
 
-const SOURCE: &str = "the help texts in src/cli";
+const SOURCE: &str = "the help texts in src/core/cli";
 
 const INTRODUCTION: &str = "Each command has a page with its help, which `solder COMMAND --help` \
     also prints. The [client options](#client-options) and [error codes](#error-codes) apply to \

@@ -43,7 +43,7 @@ fn settings_page_is_up_to_date() {
         REJECTED_INTRODUCTION.to_owned(),
         rejected_table(),
     ]);
-    assert_page_is_current("settings", "src/config/keys.rs", &blocks);
+    assert_page_is_current("settings", "src/core/config/keys.rs", &blocks);
 }
 
 /// Returns whether a section of `--help` with this title lists settings.

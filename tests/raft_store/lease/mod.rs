@@ -10,7 +10,7 @@ mod random;
 use std::time::Duration;
 
 use solder_base::types::{Command, Error, LeaseId, LeaseRemaining, Outcome, Revision, Term};
-use solder_raft_store::lease::{self, LeaseChange, Lessor, Options, Renewal};
+use solder_mvcc::lease::{self, LeaseChange, Lessor, Options, Renewal};
 
 const TERM: Term = Term(3);
 const A: LeaseId = LeaseId(1);

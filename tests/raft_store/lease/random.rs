@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Term};
-use solder_raft_store::lease::{LeaseChange, Lessor, Options, Renewal};
+use solder_mvcc::lease::{LeaseChange, Lessor, Options, Renewal};
 use test_support::random;
 
 use super::{millis, secs};

@@ -1,7 +1,7 @@
 //! Decisions of a member with damaged storage that the cluster simulator rarely or never reaches.
 
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, NodeId, Term};
-use solder_raft_store::raft::{
+use solder_raft::{
     Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, WalLoss,
 };
 

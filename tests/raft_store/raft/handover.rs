@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::NodeId;
-use solder_raft_store::autopilot::{Handover, HandoverStep, VoterLinks};
+use solder_replica::autopilot::{Handover, HandoverStep, VoterLinks};
 use test_support::random;
 
 /// The longest time until a follower reports a link that silently drops packets.

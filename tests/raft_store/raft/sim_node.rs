@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use solder_base::types::{
     Entry, EntryId, HardState, Index, Lineage, Membership, NodeId, Payload, StartHistory,
 };
-use solder_raft_store::raft::{Envelope, InitialState, Node, Options, Persist, Ready};
+use solder_raft::{Envelope, InitialState, Node, Options, Persist, Ready};
 
 /// The `count` that makes [`SimNode::sync`] or [`SimNode::apply`] empty its queue.
 pub(super) const ALL: usize = usize::MAX;

@@ -4,7 +4,7 @@
 use std::mem;
 
 use solder_base::types::{Bytes, NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, Message, Node, Notice, Role};
+use solder_raft::{Envelope, Message, Node, Notice, Role};
 use test_support::random;
 
 use super::relay::cluster::{ELECTION_TICKS, options};

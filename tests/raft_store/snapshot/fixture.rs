@@ -13,12 +13,12 @@ use solder_base::types::{
     AlarmKind, Bugs, ClusterId, Entry, EntryId, HardState, Index, LeaseId, Membership,
     MembershipChange, NodeId, Revision, Term,
 };
-use solder_raft_store::snapshot::{
+use solder_mvcc::store::{Backend, LmdbOptions, Options, SimBackend, Store};
+use solder_replica::snapshot::{
     BlockReader, RestoreOptions, RestoreReport, SnapshotCursor, SnapshotError, SnapshotScope,
     SnapshotSummary, next_chunk, restore, verify,
 };
-use solder_raft_store::store::{Backend, LmdbOptions, Options, SimBackend, Store};
-use solder_raft_store::wal::{self, Record, StoreCheckpoint, Wal, WalDirectory};
+use solder_wal::{self as wal, Record, StoreCheckpoint, Wal, WalDirectory};
 use tempfile::TempDir;
 
 use crate::store::commands::{

@@ -13,7 +13,7 @@
 use std::fs;
 
 use solder_base::types::{AlarmKind, Bytes, EntryId, Revision};
-use solder_raft_store::snapshot::{Block, FileKind, SnapshotError, SnapshotSummary, verify};
+use solder_replica::snapshot::{Block, FileKind, SnapshotError, SnapshotSummary, verify};
 use test_support::{golden, repo_path};
 
 use super::fixture::{
@@ -30,7 +30,7 @@ fn writes_and_reads_the_format_of_version_0_1_0() {
     let released = fs::read(repo_path("tests/data/0.1.0/snapshot")).unwrap();
     assert!(
         snapshot_bytes(&sample_store().store) == released,
-        "A released format must not change. Raise VERSION in src/raft_store/snapshot/format.rs, and \
+        "A released format must not change. Raise VERSION in src/core/replica/snapshot/format.rs, and \
          keep reading the old version."
     );
 

@@ -13,8 +13,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use solder_base::types::{ClusterId, EntryId, MembershipChange, NodeId};
-use solder_raft_store::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
-use solder_raft_store::store::{StoreError, TransferBase};
+use solder_mvcc::store::{StoreError, TransferBase};
+use solder_replica::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
 use tempfile::TempDir;
 use test_support::golden;
 

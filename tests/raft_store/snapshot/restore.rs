@@ -13,8 +13,8 @@ use solder_base::types::{
     AuthState, ClusterId, Error, KeyRange, KeyRev, LeaseId, Membership, MembershipChange, NodeId,
     Revision, USERS_ROW,
 };
-use solder_raft_store::snapshot::{InternalKeys, RestoreOptions, count_keys};
-use solder_raft_store::store::{ReadError, Store};
+use solder_mvcc::store::{ReadError, Store};
+use solder_replica::snapshot::{InternalKeys, RestoreOptions, count_keys};
 use test_support::golden;
 
 use super::fixture::{

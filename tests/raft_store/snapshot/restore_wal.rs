@@ -6,8 +6,8 @@
 
 use fastrand::Rng;
 use solder_base::types::{ClusterId, Entry, EntryId, HardState, Membership, NodeId, Payload, Term};
-use solder_raft_store::replica::boot::{self, RecoveredLog};
-use solder_raft_store::wal::{Record, Recovered, StoreCheckpoint, Wal, WalDirectory, WalError};
+use solder_replica::boot::{self, RecoveredLog};
+use solder_wal::{Record, Recovered, StoreCheckpoint, Wal, WalDirectory, WalError};
 
 use super::fixture::{
     NEW_CLUSTER, NEW_MEMBER, OLD_CLUSTER, OLD_MEMBER, SnapshotFile, open_store, sample_store,

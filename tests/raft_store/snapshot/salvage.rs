@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use solder_base::types::{Command, Entry, EntryId};
-use solder_raft_store::snapshot::{Salvage, SnapshotScope, extract, save_offline};
-use solder_raft_store::store::{Loss, Table, TransferBase};
+use solder_mvcc::store::{Loss, Table, TransferBase};
+use solder_replica::snapshot::{Salvage, SnapshotScope, extract, save_offline};
 use tempfile::TempDir;
 use test_support::files::file_names;
 

@@ -12,8 +12,8 @@
 //! revision.
 
 use solder_base::types::{EntryId, Error, KeyRange, KeyRev, RangeRequest, Revision};
-use solder_raft_store::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
-use solder_raft_store::store::{RangeCursor, ReadError, Store, TransferBase};
+use solder_mvcc::store::{RangeCursor, ReadError, Store, TransferBase};
+use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 
 use super::fixture::{
     SAMPLE_LEASE, SnapshotFile, sample_store, snapshot_bytes, with_sha256, writable_sample_store,

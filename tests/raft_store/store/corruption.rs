@@ -21,7 +21,7 @@ use solder_base::types::{
     Bytes, ClusterId, Index, KeyRange, KeyRev, LeaseId, Membership, MembershipChange, NodeId,
     RangeRequest, Revision, SortOrder, SortTarget, limits,
 };
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Lease, Options, RangeCursor, ReceiveResult, SimBackend, SliceLimits, Store, StoreError, Table,
     TransferId, TransferSlice, TransferTail,
 };

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
 use solder_base::types::KeyRange;
-use solder_raft_store::store::{DefragmentReport, Defragmented, LmdbOptions, StoreError};
+use solder_mvcc::store::{DefragmentReport, Defragmented, LmdbOptions, StoreError};
 use test_support::fault::SmallDisk;
 use test_support::golden;
 

@@ -13,7 +13,7 @@ use solder_base::types::{
     ClusterId, Command, Entry, EntryId, Error, Index, KeyRange, KeyRev, Membership, NodeId,
     Outcome, Payload, RangeRequest, Revision, Term,
 };
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Backend, FlushJob, FlushReport, Lmdb, LmdbOptions, Options, RangeCursor, RevRecord,
     RevisionHash, SimBackend, SliceLimits, Store, StoreError, Table, Transaction,
 };

@@ -24,7 +24,7 @@ use solder_base::types::{
     KeyRange, KeyRev, LeaseId, Membership, MembershipChange, NodeId, Payload, ProposalId, Revision,
     Term, TxnOp, TxnRequest, limits,
 };
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Backend, LmdbOptions, Options, RevisionHash, SimBackend, SliceLimits, Store, Table, TransferId,
 };
 use test_support::{golden, repo_path};
@@ -43,7 +43,7 @@ const FORMAT_2_DUMP: &str = "tests/data/0.1.0/store-2.golden";
 const TRANSFER_DUMP: &str = "tests/data/0.1.0/transfer.golden";
 
 const ADVICE: &str = "A released format must not change. Add a format version in \
-                      src/raft_store/store/state.rs, and a new golden file next to this one.";
+                      src/core/mvcc/store/state.rs, and a new golden file next to this one.";
 
 const ALARM_MEMBER: NodeId = NodeId(0xfedc_ba98_7654_3210);
 

@@ -12,7 +12,7 @@ use std::fs;
 
 use fastrand::Rng;
 use solder_base::types::{Command, KeyRange, KeyRev, Revision};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Fault, LmdbOptions, Options, ReceiveResult, SimBackend, StoreError, Table, TransferId,
 };
 

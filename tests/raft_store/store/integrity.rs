@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use fastrand::Rng;
 use solder_base::types::{ClusterId, KeyRev, LeaseId, NodeId, Revision};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Backend, CheckSource, Fault, LmdbOptions, Options, SimBackend, SliceLimits, StoreError, Table,
     TransferBase,
 };

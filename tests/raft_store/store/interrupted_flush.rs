@@ -12,7 +12,7 @@
 use std::fmt::Write;
 
 use solder_base::types::{KeyRange, KeyRev, RangeRequest, SortOrder};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Fault, Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store, StoreError, Table,
     TransferBase,
 };

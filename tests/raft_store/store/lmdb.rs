@@ -15,7 +15,7 @@ use std::path::Path;
 use std::{env, fs, thread};
 
 use solder_base::types::{DeleteOutcome, Error, KeyRange, KeyRev, LeaseId, Outcome, limits};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Lmdb, LmdbOptions, Options, ReadError, Store, StoreError, Table, Transaction,
 };
 use test_support::files::permissions;

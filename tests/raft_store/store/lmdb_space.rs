@@ -13,7 +13,7 @@ use std::fs;
 use std::path::Path;
 
 use solder_base::types::{EntryId, Index, KeyRange};
-use solder_raft_store::store::{LmdbOptions, StoreError};
+use solder_mvcc::store::{LmdbOptions, StoreError};
 use test_support::fault::SmallDisk;
 use test_support::golden;
 

@@ -10,7 +10,7 @@ use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Entry, EntryId,
     KeyRange, KeyRev, LeaseId, OpOutcome, Outcome, Revision, Term, TxnOp, TxnOutcome, TxnRequest,
 };
-use solder_raft_store::store::{ApplyStatus, Options, SimBackend, SliceLimits, Store};
+use solder_mvcc::store::{ApplyStatus, Options, SimBackend, SliceLimits, Store};
 use test_support::golden;
 
 use super::commands::{

@@ -6,12 +6,12 @@ use std::{env, fs};
 
 use fastrand::Rng;
 use solder_base::types::{Error, KeyRev, NodeId, Payload};
-use solder_raft_store::replica::{
-    PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage, TransferSession, jobs,
-};
-use solder_raft_store::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Fault, Lmdb, LmdbOptions, Options, Remains, Store, StoreError, Table, TransferBase,
+};
+use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
+use solder_replica::{
+    PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage, TransferSession, jobs,
 };
 use test_support::{program, random};
 

@@ -89,7 +89,7 @@ fn encodes_commands_like_version_0_1_0() {
     }
 
     let advice = "A released format must not change. Add an encoding version in \
-                  src/base/types/command.rs, and a new golden file next to this one.";
+                  src/core/base/types/command.rs, and a new golden file next to this one.";
     golden::assert_released_file(RELEASED_ENCODINGS, &encodings, advice);
 }
 

@@ -4,7 +4,7 @@
 //! A *segment* is one WAL file. `entry(term, index, bytes)` is a log entry with that much data.
 
 use solder_base::types::limits::COMMAND_BYTES_MAX;
-use solder_raft_store::wal::{Options, Record};
+use solder_wal::{Options, Record};
 use test_support::wal::{BLOCK, entry, options};
 
 use super::fixture::WalFixture;

@@ -21,7 +21,7 @@ use std::iter;
 
 use fastrand::Rng;
 use solder_base::types::{Bug, Bugs, EntryId, Index};
-use solder_raft_store::wal::{CheckStatus, Options, Record, Recovered, Wal, WalError};
+use solder_wal::{CheckStatus, Options, Record, Recovered, Wal, WalError};
 use test_support::random;
 use test_support::sim_disk::{DamageKind, Faults, SimDisk};
 use test_support::wal::{

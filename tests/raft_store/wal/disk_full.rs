@@ -9,7 +9,7 @@
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};
-use solder_raft_store::wal::{Record, Slot, WalError};
+use solder_wal::{Record, Slot, WalError};
 use test_support::random;
 use test_support::wal::{
     BLOCK, MEMBER, Model, SEGMENT_HEADERS_BYTES, commit_mark, entry, hard_state,

@@ -3,11 +3,11 @@
 //! The WAL is a series of files (*segments*), each of which starts with two copies of a header.
 //! Clones of a `SimDisk` share their files. A `Model` is a WAL's term, vote and entries.
 
-use solder_raft_store::wal::{Options, Record, Recovered, Wal, WalError};
+use solder_wal::{Options, Record, Recovered, Wal, WalError};
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{BLOCK, Model, members, open, open_with_empty_store, write_and_sync};
 
-/// The offsets of fields in a segment header. See `src/raft_store/wal/header.rs`.
+/// The offsets of fields in a segment header. See `src/core/wal/header.rs`.
 const VERSION_OFFSET: usize = 8;
 const CRC_OFFSET: usize = 12;
 const CRC_END: usize = 16;

@@ -8,7 +8,7 @@
 
 use fastrand::Rng;
 use solder_base::types::EntryId;
-use solder_raft_store::wal::{DiskOperation, WalError};
+use solder_wal::{DiskOperation, WalError};
 use test_support::sim_disk::Faults;
 use test_support::wal::{Model, entry, open_with_empty_store, options};
 

@@ -1,7 +1,7 @@
 //! Tests of the write-ahead log (WAL) on a simulated disk. Start with the golden scripts in
 //! `tests/raft_store/scripts/wal`, which `script` runs and documents.
 //!
-//! `src/raft_store/wal/mod.rs` describes the format. `tests/cluster/storage/wal_files` tests real
+//! `src/core/wal/lib.rs` describes the format. `tests/cluster/storage/wal_files` tests real
 //! files.
 
 mod batching;

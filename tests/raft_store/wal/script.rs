@@ -64,7 +64,7 @@ use solder_base::types::{
     self, Bytes, Entry, EntryId, HardState, Index, MembershipChange, NodeId, Payload, ProposalId,
     PutRequest,
 };
-use solder_raft_store::wal::{
+use solder_wal::{
     Inspector, Options, Record, Recovered, Salvage, Slot, StoreCheckpoint, Wal, WalItem, WalSummary,
 };
 use test_support::sim_disk::{Faults, SimDisk};

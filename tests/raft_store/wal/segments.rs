@@ -12,7 +12,7 @@
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};
-use solder_raft_store::wal::SPARES_MAX;
+use solder_wal::SPARES_MAX;
 use test_support::wal::{BLOCK, Model, entry, options};
 
 use super::fixture::{Restart, WalFixture};

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
-use solder_raft_store::watch::HubEvent;
+use solder_mvcc::watch::HubEvent;
 
 /// An event counts as this many bytes, plus the length of its value.
 const EVENT_OVERHEAD_BYTES: u64 = 10;

@@ -11,7 +11,7 @@
 //! watch until that revision is complete.
 
 use solder_base::types::{KeyRange, Revision};
-use solder_raft_store::watch::{HubPayload, Options, StreamId, WatchId, WatchRequest};
+use solder_mvcc::watch::{HubPayload, Options, StreamId, WatchId, WatchRequest};
 
 use super::event::Change;
 use super::fixture::HubFixture;

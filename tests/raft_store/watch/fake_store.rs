@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
-use solder_raft_store::watch::{KeyInterest, Scan, ScanSlice};
+use solder_mvcc::watch::{KeyInterest, Scan, ScanSlice};
 
 use super::event::{Change, Event, previous, revision_start};
 use super::retention::Retention;

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use solder_raft_store::watch::{Hub, Options, Scan};
+use solder_mvcc::watch::{Hub, Options, Scan};
 
 use super::event::Event;
 use super::fake_store::{FakeStore, Report};

@@ -7,7 +7,7 @@
 //! *fragment* is a message that ends inside a revision.
 
 use solder_base::types::KeyRange;
-use solder_raft_store::watch::{HubMessage, HubPayload, KeyInterest, Scan, ScanSlice};
+use solder_mvcc::watch::{HubMessage, HubPayload, KeyInterest, Scan, ScanSlice};
 
 use super::event::{Event, previous};
 

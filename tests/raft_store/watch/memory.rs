@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
-use solder_raft_store::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchRequest};
+use solder_mvcc::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchRequest};
 
 use super::event::revision_start;
 

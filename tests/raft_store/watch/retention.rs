@@ -14,7 +14,7 @@
 //! the pin that the hub asks for, and `Retention::pinned_from` is the pin that the store holds.
 
 use solder_base::types::Revision;
-use solder_raft_store::watch::Scan;
+use solder_mvcc::watch::Scan;
 
 /// As in the real store.
 const NEVER_COMPACTED: Revision = Revision(-1);

@@ -55,7 +55,7 @@ use std::time::Duration;
 
 use goldenscript::{Command, Context};
 use solder_base::types::{Bytes, KeyRange, Revision};
-use solder_raft_store::watch::{KeyInterest, Options, StreamId, WatchId, WatchRequest};
+use solder_mvcc::watch::{KeyInterest, Options, StreamId, WatchId, WatchRequest};
 
 use super::event::Change;
 use super::fake_store::Report;

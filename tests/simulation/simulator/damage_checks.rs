@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use solder_base::types::{Entry, Index, Membership, NodeId};
-use solder_raft_store::store::{self, SimBackend, Store};
+use solder_mvcc::store::{self, SimBackend, Store};
 use test_support::checkers::event_log::INITIAL_REVISION;
 
 use super::SimResult;

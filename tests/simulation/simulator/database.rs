@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Backend, CheckSource, CopyCheck, Inspection, Lmdb, LmdbOptions, SimBackend, Snapshot,
     StoreError, TxnBody, Usage,
 };

@@ -14,9 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use solder_base::types::{Entry, EntryId, Index, NodeId, Payload, ProposalId};
-use solder_raft_store::replica::{
-    Effect, RequestResult, TransferDone, TransferJob, TransferSession,
-};
+use solder_replica::{Effect, RequestResult, TransferDone, TransferJob, TransferSession};
 use test_support::checkers::raft_safety::RaftState;
 
 use super::SimResult;

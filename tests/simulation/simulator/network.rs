@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use solder_base::types::{Membership, NodeId};
-use solder_raft_store::replica::{Event, PeerMessage};
+use solder_replica::{Event, PeerMessage};
 
 use super::config::NetworkConfig;
 use super::queue::SimEvent;

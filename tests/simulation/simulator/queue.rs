@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::NodeId;
-use solder_raft_store::replica::PeerMessage;
+use solder_replica::PeerMessage;
 
 use super::Micros;
 use super::faults::Fault;

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, Index, Membership, NodeId};
-use solder_raft_store::raft;
-use solder_raft_store::replica::Event;
+use solder_raft as raft;
+use solder_replica::Event;
 use test_support::checkers::event_log::EventLog;
 use test_support::checkers::history::History;
 use test_support::checkers::raft_safety::RaftSafetyChecker;

@@ -10,8 +10,8 @@ use std::env;
 use std::sync::LazyLock;
 
 use solder_base::types::NodeId;
-use solder_raft_store::raft;
-use solder_raft_store::replica::{Effect, Event};
+use solder_raft as raft;
+use solder_replica::{Effect, Event};
 
 use super::{Micros, SECOND};
 

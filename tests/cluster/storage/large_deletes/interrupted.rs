@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 
 use serde_json::Value;
 use solder_base::types::Index;
-use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
+use solder_mvcc::store::{Lmdb, LmdbOptions, Options, Store};
 use test_support::client::CallError;
 use test_support::fault::Hold;
 use test_support::watch::ResumingWatch;

@@ -15,7 +15,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use solder_base::types::EntryId;
-use solder_raft_store::wal::{Disk, Record, Slot, WalDamage, WalDirectory, WalError};
+use solder_wal::{Disk, Record, Slot, WalDamage, WalDirectory, WalError};
 use test_support::fault::SmallDisk;
 use test_support::files::permissions;
 use test_support::wal::{BLOCK, Model, entry, members, open, options, write_and_sync};

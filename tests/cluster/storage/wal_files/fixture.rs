@@ -19,9 +19,7 @@ use fastrand::Rng;
 use solder_base::types::{
     Command, Entry, EntryId, Index, Membership, Payload, ProposalId, PutRequest,
 };
-use solder_raft_store::wal::{
-    Options, Record, Recovered, StoreCheckpoint, Wal, WalDirectory, WalError,
-};
+use solder_wal::{Options, Record, Recovered, StoreCheckpoint, Wal, WalDirectory, WalError};
 use tempfile::TempDir;
 use test_support::Cli;
 use test_support::wal::{

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use solder_base::types::EntryId;
-use solder_raft_store::wal::VERSION;
+use solder_wal::VERSION;
 use test_support::wal::{commit_mark, members, options, write_and_sync};
 use test_support::{Cli, golden, repo_path};
 
@@ -81,7 +81,7 @@ fn format_1_wal_continues_in_a_new_file() {
     assert_eq!(recovered.committed, Some(EntryId::new(2, 7)));
 }
 
-/// Reads the version field of a file's header. See `src/raft_store/wal/header.rs`.
+/// Reads the version field of a file's header. See `src/core/wal/header.rs`.
 fn format_version(file: &[u8]) -> u32 {
     u32::from_le_bytes(file[8..12].try_into().unwrap())
 }

@@ -16,7 +16,7 @@ use rustix::fs::{FlockOperation, flock};
 use solder_base::types::{
     Entry, EntryId, Membership, MembershipChange, NodeId, Payload, ProposalId,
 };
-use solder_raft_store::wal::Record;
+use solder_wal::Record;
 use tempfile::TempDir;
 use test_support::wal::{MEMBER, members, options, write_and_sync};
 use test_support::{assert_contains, golden, require};

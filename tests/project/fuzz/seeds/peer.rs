@@ -10,8 +10,8 @@ use solder_peer::{
     CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, Greeting, JoinFrame, JoinRequest, JoinResponse,
     ListedMember, MemberList, PeerRejection, ProofRejection, Purpose,
 };
-use solder_raft_store::raft::{Envelope, Message, PeerMemory};
-use solder_raft_store::replica::{PeerMessage, TransferMessage, TransferSession};
+use solder_raft::{Envelope, Message, PeerMemory};
+use solder_replica::{PeerMessage, TransferMessage, TransferSession};
 
 use super::{Seed, store};
 

@@ -8,7 +8,7 @@
 use solder_base::types::{
     Bytes, Entry, EntryId, Index, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
-use solder_raft_store::raft::{Envelope, Message, RejectReason};
+use solder_raft::{Envelope, Message, RejectReason};
 
 use super::Seed;
 

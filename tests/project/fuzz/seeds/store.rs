@@ -9,8 +9,8 @@ use solder_base::types::{
     Index, KeyRange, LeaseId, Membership, NodeId, Payload, ProposalId, PutRequest, Revision, Term,
     TxnOp, TxnRequest,
 };
-use solder_raft_store::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
-use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
+use solder_mvcc::store::{Lmdb, LmdbOptions, Options, Store};
+use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 use tempfile::TempDir;
 
 use super::Seed;

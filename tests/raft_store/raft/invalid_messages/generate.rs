@@ -10,7 +10,7 @@ use arbtest::arbitrary::{Result, Unstructured};
 use solder_base::types::{
     Bytes, Entry, EntryId, Index, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
-use solder_raft_store::raft::{Envelope, Message, Node, RejectReason, RelayMessage, RelayRequest};
+use solder_raft::{Envelope, Message, Node, RejectReason, RelayMessage, RelayRequest};
 
 /// Returns a number that is usually within 2 of `value`, so that it passes the node's first checks.
 /// Sometimes the number is huge, tiny or arbitrary.

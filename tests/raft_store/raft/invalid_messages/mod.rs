@@ -9,7 +9,7 @@ mod generate;
 
 use arbtest::arbitrary::{Result, Unstructured};
 use solder_base::types::{Bugs, Bytes, EntryId, Index, Membership, NodeId, Term};
-use solder_raft_store::raft::{Envelope, Message, Options};
+use solder_raft::{Envelope, Message, Options};
 
 use super::sim_node::{ALL, Disk, SimNode, empty_entry, voters};
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, Bytes, Membership, MembershipChange, NodeId, Payload, ProposalId};
-use solder_raft_store::raft::{Envelope, Options, Role};
+use solder_raft::{Envelope, Options, Role};
 
 use super::network::Network;
 use super::safety::{CheckResult, SafetyChecker};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use solder_base::types::NodeId;
-use solder_raft_store::raft::Envelope;
+use solder_raft::Envelope;
 
 use super::workload::Workload;
 

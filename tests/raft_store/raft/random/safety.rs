@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Entry, EntryId, Index, NodeId, Payload, ProposalId, Term};
-use solder_raft_store::raft::{Node, Ready};
+use solder_raft::{Node, Ready};
 
 pub(super) type CheckResult = Result<(), String>;
 

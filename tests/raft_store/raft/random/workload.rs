@@ -7,7 +7,7 @@
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, NodeId};
-use solder_raft_store::raft::Options;
+use solder_raft::Options;
 
 /// One step of the simulation.
 #[derive(Clone, Copy)]

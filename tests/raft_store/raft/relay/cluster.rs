@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bugs, Bytes, Error, MembershipChange, NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, InitialState, Node, Options, Role};
+use solder_raft::{Envelope, InitialState, Node, Options, Role};
 
 use crate::raft::sim_node::voters;
 

@@ -18,7 +18,7 @@ pub(super) mod cluster;
 use std::collections::BTreeSet;
 
 use solder_base::types::{EntryId, Error, Index, MembershipChange, NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, Message, PeerMemory, RelayMessage};
+use solder_raft::{Envelope, Message, PeerMemory, RelayMessage};
 
 use self::cluster::{CHECK_TICKS, ELECTION_TICKS, FANOUT, LEADER, RelayCluster, Size};
 use super::sim_node::empty_entry;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, Node, Options, Ready, Role};
+use solder_raft::{Envelope, Node, Options, Ready, Role};
 
 use super::format;
 use crate::raft::scripting::ScriptResult;

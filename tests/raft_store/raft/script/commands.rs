@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use goldenscript::{Command, Context};
 use solder_base::types::{Bytes, Membership, NodeId};
-use solder_raft_store::raft::{Envelope, Message, Node, RejectReason};
+use solder_raft::{Envelope, Message, Node, RejectReason};
 
 use super::cluster::ScriptCluster;
 use super::format;

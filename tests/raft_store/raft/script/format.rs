@@ -6,7 +6,7 @@
 //! means that a node is receiving a copy of the leader's store.
 
 use solder_base::types::{Entry, Membership, MembershipChange, NodeId, Payload, Term};
-use solder_raft_store::raft::{Envelope, Message, PeerStatus, Persist, Role, Status};
+use solder_raft::{Envelope, Message, PeerStatus, Persist, Role, Status};
 
 /// Longer commands are shown by their size.
 const SHOWN_BYTES_MAX: usize = 16;

@@ -7,7 +7,7 @@
 use solder_base::types::{
     Bugs, EntryId, HardState, Index, Membership, MembershipChange, NodeId, ProcessStart, Term,
 };
-use solder_raft_store::raft::{Envelope, Message, Options, PeerMemory};
+use solder_raft::{Envelope, Message, Options, PeerMemory};
 use test_support::bugs::STORE_BUGS;
 
 use super::format;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 use solder_base::types::{Entry, EntryId, LeaseId, Revision};
-use solder_raft_store::store::LmdbOptions;
+use solder_mvcc::store::LmdbOptions;
 
 use crate::store::commands::{
     add_user, command_payload, compact, delete, grant_lease, put_with_lease,
@@ -119,7 +119,7 @@ impl Damage {
 }
 
 /// Walks an intact little-endian file breadth first, without the code under test. The layout is
-/// drawn in `src/raft_store/store/lmdb/page.rs`.
+/// drawn in `src/core/mvcc/store/lmdb/page.rs`.
 fn pages_in_use(file: &[u8], page_bytes: usize) -> Vec<usize> {
     const HEADER: usize = WORD + 8;
     const TREE: usize = 8 + 5 * WORD;

@@ -9,10 +9,10 @@ use fastrand::Rng;
 use solder_base::types::{
     ClusterId, EntryId, KeyRange, KeyRev, LeaseId, RangeRequest, SortOrder, USERS_ROW,
 };
-use solder_raft_store::snapshot::{self, Salvage, SnapshotCursor, SnapshotScope, next_chunk};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Lmdb, Loss, Options, RangeCursor, ReadError, RecheckScope, RevRecord, Store, StoreError,
 };
+use solder_replica::snapshot::{self, Salvage, SnapshotCursor, SnapshotScope, next_chunk};
 use tempfile::TempDir;
 
 use super::sample::{self, Damage, KEYS, LMDB_OPTIONS, Sample};

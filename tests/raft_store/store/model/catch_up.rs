@@ -15,7 +15,7 @@
 //! transfer. `SenderBehind` means that the sender has less than the receiver already has.
 
 use solder_base::types::{AlarmKind, Bugs, Index, KeyRange, KeyRev, NodeId, Revision};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     ApplyStatus, ReceiveResult, RevRecord, Store, Table, TransferId, TransferSlice, TransferTail,
 };
 

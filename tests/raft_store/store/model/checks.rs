@@ -11,7 +11,7 @@
 use solder_base::types::{
     Bytes, DeleteOutcome, Error, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome, RangeAt,
 };
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     RangeCursor, RangeTotals, ReadError, RecordRef, RevRecord, SliceLimits, Store, check_range,
 };
 

@@ -10,7 +10,7 @@
 use solder_base::types::{
     Command, Entry, EntryId, Index, MembershipChange, Outcome, Payload, RoleChange, Term,
 };
-use solder_raft_store::store::{ApplyStatus, Store};
+use solder_mvcc::store::{ApplyStatus, Store};
 
 use super::faulty_store::{FaultyStore, Power};
 use super::generator::Generator;

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use solder_base::types::{Bugs, Index};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     Backend, Fault, LmdbOptions, Options, SimBackend, SliceLimits, Store, StoreError,
 };
 use tempfile::TempDir;

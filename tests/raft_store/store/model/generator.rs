@@ -14,7 +14,7 @@ use solder_base::types::{
     LeaseRemaining, Membership, MembershipChange, NodeId, PutRequest, ROOT, RangeRequest, Revision,
     SortOrder, SortTarget, Term, Timeouts, TxnOp, TxnRequest,
 };
-use solder_raft_store::store::SliceLimits;
+use solder_mvcc::store::SliceLimits;
 
 pub(super) const LEASE_IDS: [LeaseId; 5] =
     [LeaseId(1), LeaseId(2), LeaseId(3), LeaseId(-4), LeaseId(i64::MAX)];

@@ -5,7 +5,7 @@
 //! report a miss, but whatever it returns must be the key's record at the requested revision.
 
 use solder_base::types::{KeyRange, KeyRev, RangeRequest, Revision};
-use solder_raft_store::store::{RangeCursor, RevRecord, Store};
+use solder_mvcc::store::{RangeCursor, RevRecord, Store};
 
 use super::generator::KEYS;
 use super::reference::Model;

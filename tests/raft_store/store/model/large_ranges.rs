@@ -3,7 +3,7 @@
 //! continue, like clients that read a list in pages.
 
 use solder_base::types::{Bugs, Command, KeyRange, RangeRequest, Revision};
-use solder_raft_store::store::SliceLimits;
+use solder_mvcc::store::SliceLimits;
 
 use super::driver::Driver;
 use super::faulty_store::{BackendKind, FaultyStore, Power};

@@ -8,11 +8,11 @@
 //! so their expected values are read from real stores, without interruption, when the reads start.
 
 use solder_base::types::RangeAt;
-use solder_raft_store::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
-use solder_raft_store::store::{
+use solder_mvcc::store::{
     HashCursor, PinId, RangeCursor, RangeTotals, RevRecord, RevisionHash, SliceLimits, Store,
     check_range,
 };
+use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 
 use super::driver::Driver;
 use super::reference::Model;

@@ -13,7 +13,7 @@ use solder_base::types::{
     DeleteRangeRequest, KeyRange, LeaseId, NodeId, PutRequest, RangeRequest, Revision, SortOrder,
     SortTarget, TxnOp, TxnRequest,
 };
-use solder_raft_store::store::SliceLimits;
+use solder_mvcc::store::SliceLimits;
 
 use super::ScriptResult;
 use crate::store::fixture::LIMITS;

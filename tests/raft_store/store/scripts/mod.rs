@@ -79,7 +79,7 @@ use std::fs;
 
 use goldenscript::Context;
 use solder_base::types::KeyRev;
-use solder_raft_store::store::{Store, TransferId};
+use solder_mvcc::store::{Store, TransferId};
 use test_support::repo_path;
 
 use self::arguments::Arguments;

@@ -7,7 +7,7 @@
 //! history at a revision.
 
 use solder_base::types::{Command, Entry, Index, KeyRange, KeyRev, LeaseId, Revision, Term};
-use solder_raft_store::store::{ApplyStatus, Fault, Options, PinId, SimBackend};
+use solder_mvcc::store::{ApplyStatus, Fault, Options, PinId, SimBackend};
 
 use super::arguments::Arguments;
 use super::{ScriptResult, output};

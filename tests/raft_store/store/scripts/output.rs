@@ -13,9 +13,7 @@ use solder_base::types::{
     AlarmRequest, DeleteOutcome, KeyRange, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome,
     RangeAt, Revision, TxnOutcome,
 };
-use solder_raft_store::store::{
-    Lease, RangeCursor, RevRecord, RevisionHash, SliceLimits, Store, Table,
-};
+use solder_mvcc::store::{Lease, RangeCursor, RevRecord, RevisionHash, SliceLimits, Store, Table};
 
 use super::ScriptResult;
 use crate::store::fixture::{LIMITS, StoreFixture, hash_at};

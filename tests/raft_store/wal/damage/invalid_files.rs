@@ -7,7 +7,7 @@
 
 use arbtest::arbitrary::{self, Unstructured};
 use solder_base::types::NodeId;
-use solder_raft_store::wal::{Options, Slot, WalDamage, WalError};
+use solder_wal::{Options, Slot, WalDamage, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{BLOCK, Model, SEGMENT_HEADERS_BYTES, open, options};
 

@@ -25,7 +25,7 @@ mod sample;
 
 use std::ops::Range;
 
-use solder_raft_store::wal::{Recovered, Slot, WalDamage};
+use solder_wal::{Recovered, Slot, WalDamage};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{BATCH_HEADER_BYTES, BLOCK, Model};
 

@@ -5,7 +5,7 @@
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index, Membership, NodeId, Term};
-use solder_raft_store::wal::{Record, Recovered, Slot, StoreCheckpoint, Wal, WalDamage, peek};
+use solder_wal::{Record, Recovered, Slot, StoreCheckpoint, Wal, WalDamage, peek};
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{
     BLOCK, MEMBER, Model, commit_mark, entry, hard_state, members, open_for_repair, options,

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use solder_base::types::Index;
-use solder_raft_store::wal::{CheckStatus, Slot, WalCheck};
+use solder_wal::{CheckStatus, Slot, WalCheck};
 use test_support::sim_disk::DamageKind;
 use test_support::wal::{BLOCK, Model, check_fully, entry, hard_state, members, options};
 

@@ -9,7 +9,7 @@
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};
-use solder_raft_store::wal::{DiscardedEntries, Salvage, StoreCheckpoint, WalError};
+use solder_wal::{DiscardedEntries, Salvage, StoreCheckpoint, WalError};
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{BLOCK, CLUSTER, Model, SEGMENT_HEADERS_BYTES, members};
 

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::Range;
 
 use solder_base::types::{EntryId, Index};
-use solder_raft_store::wal::{Disk, Options, Record, Recovered, Slot, WalError};
+use solder_wal::{Disk, Options, Record, Recovered, Slot, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{
     BATCH_HEADER_BYTES, BLOCK, Model, entry, hard_state, open, open_for_repair,
@@ -31,7 +31,7 @@ pub(super) const SEGMENT_BLOCKS: u32 = 5;
 pub(super) const RECOVERY_SEED: u64 = 2;
 
 /// The field of a batch header that holds the size of the payload. See
-/// `src/raft_store/wal/batch.rs`.
+/// `src/core/wal/batch.rs`.
 const PAYLOAD_SIZE_FIELD: Range<usize> = 24..28;
 
 /// An undamaged WAL with entries, votes and truncations, in files that have been reused.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use solder_base::types::{Bytes, KeyRange, Revision};
-use solder_raft_store::watch::WatchRequest;
+use solder_mvcc::watch::WatchRequest;
 
 use crate::watch::event::Change;
 

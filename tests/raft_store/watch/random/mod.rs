@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use solder_base::types::Revision;
-use solder_raft_store::watch::{HubMessage, HubPayload, Options, StreamId, WatchId};
+use solder_mvcc::watch::{HubMessage, HubPayload, Options, StreamId, WatchId};
 use test_support::random;
 
 use self::generate::{one_in, pick, random_range, random_request, random_transaction};

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
-use solder_raft_store::watch::{HubMessage, HubPayload, WatchId, WatchRequest};
+use solder_mvcc::watch::{HubMessage, HubPayload, WatchId, WatchRequest};
 
 use crate::watch::event::{Event, revision_start};
 use crate::watch::fake_store::FakeStore;

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::{NodeId, RoleChange, Term};
-use solder_raft_store::autopilot::{Autopilot, AutopilotSettings, MembershipStep};
-use solder_raft_store::replica::Event;
+use solder_replica::Event;
+use solder_replica::autopilot::{Autopilot, AutopilotSettings, MembershipStep};
 
 pub use self::view::VIEW_AGE_MAX;
 use super::config::AutopilotConfig;

@@ -5,7 +5,7 @@
 //! that state. An `Err` describes a harmful step, and ends the run.
 
 use solder_base::types::NodeId;
-use solder_raft_store::autopilot::{MembershipStep, Observation};
+use solder_replica::autopilot::{MembershipStep, Observation};
 use test_support::checkers::roles::{self, Topology};
 
 use super::VIEW_AGE_MAX;

@@ -5,7 +5,7 @@
 //! server, it is based on the messages that the leader has received, so it can be outdated.
 
 use solder_base::types::{Bytes, NodeId};
-use solder_raft_store::autopilot::Observation;
+use solder_replica::autopilot::Observation;
 
 use crate::simulator::simulation::Simulation;
 use crate::simulator::{Micros, SECOND};

@@ -3,7 +3,7 @@
 //! The node finds the damage by using the data, or in a scan (see `node/repair.rs`).
 
 use solder_base::types::NodeId;
-use solder_raft_store::store::{SimBackend, Table};
+use solder_mvcc::store::{SimBackend, Table};
 use test_support::sim_disk::{DamageKind, SimDisk};
 
 use crate::simulator::node::NodeProcess;

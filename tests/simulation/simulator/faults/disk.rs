@@ -5,7 +5,7 @@
 //! simulated disk for its WAL and a separate database, which fill up independently.
 
 use solder_base::types::NodeId;
-use solder_raft_store::replica::Append;
+use solder_replica::Append;
 use test_support::sim_disk::Faults;
 
 use super::Fault;

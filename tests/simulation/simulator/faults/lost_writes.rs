@@ -2,8 +2,8 @@
 //! and an operator who salvages a WAL. `fork_checks` has the guarantees.
 
 use solder_base::types::NodeId;
-use solder_raft_store::store::Store;
-use solder_raft_store::wal::{Salvage, StoreCheckpoint};
+use solder_mvcc::store::Store;
+use solder_wal::{Salvage, StoreCheckpoint};
 
 use crate::simulator::node::CLUSTER_ID;
 use crate::simulator::rng::RngExt;

@@ -8,7 +8,7 @@
 //! Some runs enable autopilot, the part of Solder that promotes and demotes members automatically.
 
 use solder_base::types::{Bytes, Membership, MembershipChange, NodeId};
-use solder_raft_store::replica::Event;
+use solder_replica::Event;
 
 use crate::simulator::SimResult;
 use crate::simulator::rng::RngExt;

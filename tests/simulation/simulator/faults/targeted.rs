@@ -6,7 +6,7 @@
 //! A targeted fault is always of a kind that the run's config has enabled.
 
 use solder_base::types::NodeId;
-use solder_raft_store::raft;
+use solder_raft as raft;
 
 use super::Fault;
 use crate::simulator::queue::SimEvent;

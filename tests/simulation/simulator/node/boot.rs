@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use solder_base::types::{ClusterId, NodeId, StartHistory};
-use solder_raft_store::replica::Replica;
-use solder_raft_store::replica::boot::{self, BootOptions, FoundStore, OpenedStorage};
-use solder_raft_store::store::{Backend, Store, StoreError};
-use solder_raft_store::wal::{self, Recovered, WalDamage, WalError};
+use solder_mvcc::store::{Backend, Store, StoreError};
+use solder_replica::Replica;
+use solder_replica::boot::{self, BootOptions, FoundStore, OpenedStorage};
+use solder_wal::{self as wal, Recovered, WalDamage, WalError};
 use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;

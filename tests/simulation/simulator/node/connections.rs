@@ -5,7 +5,7 @@
 //! peer is down.
 
 use solder_base::types::NodeId;
-use solder_raft_store::replica::Event;
+use solder_replica::Event;
 
 use crate::simulator::queue::SimEvent;
 use crate::simulator::rng::RngExt;

@@ -6,7 +6,7 @@
 use std::error::Error;
 
 use solder_base::types::{KeyRange, KeyRev, Membership, RangeRequest, Revision};
-use solder_raft_store::store::{RangeCursor, RevRecord, SliceLimits, Store};
+use solder_mvcc::store::{RangeCursor, RevRecord, SliceLimits, Store};
 use test_support::checkers::event_log::Event;
 
 use crate::simulator::workload::to_logged_event;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use solder_base::types::NodeId;
-use solder_raft_store::replica::Event;
-use solder_raft_store::store::{Backend, FlushJob, FlushReport, StoreError};
+use solder_mvcc::store::{Backend, FlushJob, FlushReport, StoreError};
+use solder_replica::Event;
 
 use super::Task;
 use crate::simulator::SimResult;

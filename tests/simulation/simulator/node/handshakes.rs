@@ -11,8 +11,8 @@
 //! a real server, which keeps the memories and sends them.
 
 use solder_base::types::{NodeId, ProcessStart};
-use solder_raft_store::raft::PeerMemory;
-use solder_raft_store::replica::{Event, PeerMessage};
+use solder_raft::PeerMemory;
+use solder_replica::{Event, PeerMessage};
 
 use super::NodeProcess;
 use crate::simulator::queue::SimEvent;

@@ -5,7 +5,7 @@
 //! delivers every tick on time instead, so it can see whether the promise holds.
 
 use solder_base::types::NodeId;
-use solder_raft_store::replica::{Effect, Event, Replica};
+use solder_replica::{Effect, Event, Replica};
 
 use crate::simulator::SimResult;
 

@@ -36,9 +36,9 @@ mod wal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use solder_base::types::{Membership, NodeId, ProcessStart, StartHistory};
-use solder_raft_store::raft::{self, HistoryReport, PeerMemory, Role};
-use solder_raft_store::replica::{Event, Replica, TransferDone};
-use solder_raft_store::store::Store;
+use solder_mvcc::store::Store;
+use solder_raft::{self as raft, HistoryReport, PeerMemory, Role};
+use solder_replica::{Event, Replica, TransferDone};
 use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::raft_safety::RaftState;
 use test_support::sim_disk::{Faults, SimDisk};

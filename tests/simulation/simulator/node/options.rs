@@ -4,7 +4,9 @@
 //! real server, so that a run of a few seconds reaches them.
 
 use solder_base::types::NodeId;
-use solder_raft_store::{raft, replica, store};
+use solder_mvcc::store;
+use solder_raft as raft;
+use solder_replica as replica;
 
 use crate::simulator::config::TinyFlushes;
 use crate::simulator::simulation::Simulation;

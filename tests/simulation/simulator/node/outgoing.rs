@@ -5,7 +5,7 @@
 //! that the tests can require that their runs produce them.
 
 use solder_base::types::{EntryId, HardState, NodeId};
-use solder_raft_store::raft::{Envelope, Message, RelayMessage};
+use solder_raft::{Envelope, Message, RelayMessage};
 use test_support::checkers::CheckResult;
 
 use super::NodeProcess;

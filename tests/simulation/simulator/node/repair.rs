@@ -2,9 +2,9 @@
 //! the replica, and gives a damaged leader that is the only voter a successor.
 
 use solder_base::types::{Bytes, MembershipChange, NodeId};
-use solder_raft_store::replica::Event;
-use solder_raft_store::store::StoreError;
-use solder_raft_store::wal::{CheckStatus, WalCheck, WalError};
+use solder_mvcc::store::StoreError;
+use solder_replica::Event;
+use solder_wal::{CheckStatus, WalCheck, WalError};
 
 use super::{NodeProcess, Task};
 use crate::simulator::rng::RngExt;

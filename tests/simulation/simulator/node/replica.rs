@@ -5,8 +5,8 @@
 //! checks Raft's safety rules. An `Err` means that Solder broke a guarantee, and ends the run.
 
 use solder_base::types::{Entry, EntryId, NodeId};
-use solder_raft_store::raft::Notice;
-use solder_raft_store::replica::{Append, Effect, Event, PeerMessage, TransferJob};
+use solder_raft::Notice;
+use solder_replica::{Append, Effect, Event, PeerMessage, TransferJob};
 
 use super::NodeProcess;
 use super::idle_ticks::IdlePromise;

@@ -5,8 +5,8 @@
 //! gets the result as a completion event. An installed snapshot must be correct and on disk.
 
 use solder_base::types::{EntryId, NodeId};
-use solder_raft_store::replica::{Event, TransferDone, TransferJob, jobs};
-use solder_raft_store::store::StoreError;
+use solder_mvcc::store::StoreError;
+use solder_replica::{Event, TransferDone, TransferJob, jobs};
 
 use super::store::StoreJob;
 use crate::simulator::SimResult;

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use solder_base::types::{Entry, Index, NodeId, Payload};
-use solder_raft_store::replica::{Event, TransferJob, jobs};
+use solder_replica::{Event, TransferJob, jobs};
 
 use super::Task;
 use super::contents::read_events_from;

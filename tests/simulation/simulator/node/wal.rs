@@ -10,9 +10,9 @@
 use std::mem;
 
 use solder_base::types::NodeId;
-use solder_raft_store::raft::WriteTicket;
-use solder_raft_store::replica::{Append, Event};
-use solder_raft_store::wal::{Record, Wal, WalError};
+use solder_raft::WriteTicket;
+use solder_replica::{Append, Event};
+use solder_wal::{Record, Wal, WalError};
 use test_support::checkers::CheckResult;
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;

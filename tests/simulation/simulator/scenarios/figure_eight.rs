@@ -21,7 +21,7 @@
 //! 4, when B becomes the leader without that entry.
 
 use solder_base::types::{Index, NodeId};
-use solder_raft_store::raft::Role;
+use solder_raft::Role;
 
 use super::DRAIN_TIME;
 use crate::simulator::simulation::Simulation;

@@ -17,7 +17,7 @@
 //! writes.
 
 use solder_base::types::NodeId;
-use solder_raft_store::replica::Event;
+use solder_replica::Event;
 
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;

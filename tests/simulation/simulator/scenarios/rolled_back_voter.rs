@@ -13,7 +13,7 @@
 //! violation.
 
 use solder_base::types::{Index, NodeId};
-use solder_raft_store::raft::Role;
+use solder_raft::Role;
 
 use super::{DRAIN_TIME, STAGE_TIMEOUT};
 use crate::simulator::node::Storage;

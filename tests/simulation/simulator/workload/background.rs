@@ -10,7 +10,7 @@ use solder_base::types::{
     Bytes, Command, DeleteRangeRequest, KeyRange, LeaseId, NodeId, PutRequest, RangeRequest, TxnOp,
     TxnRequest,
 };
-use solder_raft_store::replica::Event;
+use solder_replica::Event;
 
 use crate::simulator::SimResult;
 use crate::simulator::simulation::Simulation;

@@ -7,8 +7,8 @@ use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
     OpOutcome, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_raft_store::replica::RequestResult;
-use solder_raft_store::store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store};
+use solder_mvcc::store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store};
+use solder_replica::RequestResult;
 use test_support::checkers::event_log;
 use test_support::checkers::history::{KeyValue, Op, ReadAt, Response};
 

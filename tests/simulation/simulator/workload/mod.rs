@@ -19,8 +19,8 @@ mod watchers;
 use std::collections::BTreeMap;
 
 use solder_base::types::{NodeId, Revision};
-use solder_raft_store::replica::{Event, RequestId, RequestResult};
-use solder_raft_store::store::Store;
+use solder_mvcc::store::Store;
+use solder_replica::{Event, RequestId, RequestResult};
 use test_support::checkers::history::Op;
 
 pub use self::clients::ClientResponse;

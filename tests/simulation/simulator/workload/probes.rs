@@ -4,7 +4,7 @@
 //! member has acknowledged one.
 
 use solder_base::types::{Bytes, NodeId, Outcome};
-use solder_raft_store::replica::RequestResult;
+use solder_replica::RequestResult;
 use test_support::checkers::history::Op;
 
 use super::{Request, Sender};

@@ -10,7 +10,7 @@
 //! the position within it.
 
 use solder_base::types::{Error, KeyRange, KeyRev};
-use solder_raft_store::store::{ReadError, SliceLimits, Store};
+use solder_mvcc::store::{ReadError, SliceLimits, Store};
 use test_support::checkers::event_log::{Event, INITIAL_REVISION};
 use test_support::checkers::watch::WatchChecker;
 

@@ -18,7 +18,7 @@ use solder_base::types::{
     Error, KeyRev, LeaseId, LeaseRemaining, Membership, NodeId, Outcome, Payload, PutOutcome,
     PutRequest, RangeAt, RangeRequest, Revision, Term, TxnOp, TxnRequest,
 };
-use solder_raft_store::store::{self, Lease, RevRecord};
+use solder_mvcc::store::{self, Lease, RevRecord};
 
 #[derive(Clone)]
 pub(super) struct Model {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use solder_base::types::{
     Bytes, KeyRange, KeyRev, LeaseId, RangeAt, RangeRequest, Revision, SortOrder, SortTarget,
 };
-use solder_raft_store::store::{RangeTotals, RevRecord};
+use solder_mvcc::store::{RangeTotals, RevRecord};
 
 use super::Model;
 

@@ -13,7 +13,7 @@ use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, Error, KeyRev, LeaseId, OpOutcome, RangeAt,
     Revision, TxnOp, TxnOutcome, TxnRequest,
 };
-use solder_raft_store::store::RevRecord;
+use solder_mvcc::store::RevRecord;
 
 use super::{Model, needs_existing_key};
 

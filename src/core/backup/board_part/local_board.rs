@@ -1,0 +1,107 @@
+//! The service on this board, as a backup or a restore finds it.
+
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use solder_base::system::Owner;
+use solder_cluster::board;
+use solder_cluster::board::record::BoardName;
+use solder_config::{Item, Settings, Sources};
+use solder_peer::TlsIdentity;
+use solder_process::systemd::Unit;
+use solder_process::systemd::config_copy::ConfigCopy;
+use solder_process::{CliError, CliResult, ErrorCode};
+use solder_services::saved_instance_ids;
+
+use super::{BoardPart, join_settings};
+use crate::data_dir;
+
+pub struct LocalBoard {
+    pub settings: Settings,
+    /// The user of the server.
+    pub owner: Owner,
+    /// If this is set, `sources` and `settings` are the last configuration that was valid.
+    pub config_error: Option<CliError>,
+    pub(super) sources: Sources,
+    pub(super) config_dir: PathBuf,
+    /// See `Unit::unfinished_restore`.
+    pub(super) marker: PathBuf,
+}
+
+impl LocalBoard {
+    /// Changes nothing. `command` is the one to repeat with sudo.
+    pub fn find(unit: &Unit, command: &str) -> CliResult<LocalBoard> {
+        let config_dir = unit.config_dir();
+        if access(&config_dir, Access::WRITE_OK) == Err(Errno::ACCESS) {
+            let message = format!("only root can do this. Run `sudo solder {command}`");
+            return Err(CliError::other(message).with_code(ErrorCode::PermissionDenied));
+        }
+
+        let (sources, config_error) = match unit.settings().map_err(CliError::from) {
+            Ok(_) => (unit.sources()?, None),
+            Err(error) => match ConfigCopy::previous() {
+                Some(copy) => (copy.sources, Some(error)),
+                None => return Err(error),
+            },
+        };
+        let settings = sources.settings()?;
+        let owner = unit.require_owner(&settings.data_dir)?;
+        let marker = unit.unfinished_restore();
+        Ok(LocalBoard { settings, owner, config_error, sources, config_dir, marker })
+    }
+
+    /// Whether the service is installed for the system, and so has files elsewhere in `/etc`.
+    pub(super) fn is_system_service(&self) -> bool {
+        self.config_dir.starts_with("/etc")
+    }
+
+    /// Whether the board uses `initial-cluster` or etcd's settings for peer TLS.
+    pub(super) fn has_static_members(&self) -> bool {
+        let peers = &self.settings.peers;
+        let definitions = self.sources.definitions().unwrap_or_default();
+        peers.initial_cluster.len() > 1
+            || peers.peer_tls.is_some()
+            || definitions.iter().any(|found| found.item == Item::Setting("initial-cluster"))
+    }
+
+    /// Returns this board's name if it is set up as another board than that of `part`. A new SD
+    /// card is not set up, whatever its host name is.
+    pub fn other_name(&self, part: &BoardPart) -> Option<String> {
+        let dir = &self.settings.data_dir;
+        let saved = &part.record;
+        let name = match data_dir::inspect(dir, BoardName::read) {
+            Some(current) if self.settings.is_default_name => current.name,
+            _ => self.settings.name.clone(),
+        };
+
+        // A board has a temporary name until it has replaced the old member.
+        let is_same = name == saved.name
+            || saved.is_from(dir)
+            || self.settings.cluster.replaces.as_ref() == Some(&saved.name);
+        if is_same || self.marker.exists() {
+            return None;
+        }
+
+        let has_keys_or_services = || {
+            !matches!(TlsIdentity::open(&board::tls_dir(dir)), Ok(None))
+                || saved_instance_ids(dir).is_ok_and(|ids| !ids.is_empty())
+        };
+        let is_set_up = !self.settings.is_default_name
+            || self.owner.run(has_keys_or_services).unwrap_or(true)
+            || self.has_own_tables(part);
+        is_set_up.then_some(name)
+    }
+
+    /// Whether a config file that is not from `part` defines a device or a service.
+    fn has_own_tables(&self, part: &BoardPart) -> bool {
+        let is_saved = |path: &Path| {
+            let content = join_settings::strip(self.sources.content(path).unwrap_or_default());
+            part.entries.iter().any(|entry| entry.content == content)
+        };
+        let definitions = self.sources.definitions().unwrap_or_default();
+        definitions
+            .iter()
+            .any(|found| matches!(found.item, Item::Table(_)) && !is_saved(&found.path))
+    }
+}

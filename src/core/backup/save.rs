@@ -1,0 +1,89 @@
+//! Writes the file of a backup.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use solder_base::system::{if_exists, rename_durably, with_suffix};
+use solder_process::{CliError, CliResult, ErrorCode, go};
+
+use crate::board_part::BoardPart;
+use crate::file::Backup;
+
+/// The file gets its name only when it is complete, synced and verified.
+pub fn write_full_backup(
+    file: &Path,
+    part: &BoardPart,
+    write_store: impl FnOnce(&File) -> CliResult,
+) -> CliResult<Backup> {
+    check_replaceable(file)?;
+    let unwritable = |error| write_error(file, &error);
+    let partial = with_suffix(file, ".part");
+    let output = create_partial(&partial).map_err(unwritable)?;
+
+    let write = || -> CliResult<Backup> {
+        check_private(&output).map_err(unwritable)?;
+        part.write(&mut &output).map_err(unwritable)?;
+        write_store(&output)?;
+        output.sync_all().map_err(unwritable)?;
+
+        let skip_hash_check = false;
+        let backup = Backup::read(&partial, skip_hash_check)?;
+        rename_durably(&partial, file).map_err(unwritable)?;
+        Ok(backup)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&partial)))
+}
+
+/// Always creates a new file, because an existing file may be a link or belong to another user.
+fn create_partial(path: &Path) -> io::Result<File> {
+    let lock = |file: &File| match flock(file, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::WOULDBLOCK) => Err(io::Error::other("another backup is writing this file")),
+        // Some network file systems have no locks.
+        _ => Ok(()),
+    };
+
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    if let Ok(existing) = OpenOptions::new().read(true).custom_flags(flags).open(path) {
+        lock(&existing)?;
+    }
+    if_exists(fs::remove_file(path))?;
+
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    lock(&file)?;
+    Ok(file)
+}
+
+/// FAT and SMB ignore the mode of a new file.
+fn check_private(file: &File) -> io::Result<()> {
+    if file.metadata()?.mode() & 0o077 == 0 {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "other users could read the backup on this disk. Mount it with umask=077, or with \
+         file_mode=0600 for SMB",
+    ))
+}
+
+/// A snapshot gets its name by a rename, which must not replace a directory, a device or a pipe.
+pub fn check_replaceable(file: &Path) -> CliResult {
+    let path = file.display();
+    match fs::metadata(file) {
+        Ok(metadata) if metadata.is_dir() => Err(CliError::usage(format!(
+            "{path} is a directory. Pass a file name, such as {}",
+            file.join("solder.snapshot").display()
+        ))),
+        Ok(metadata) if !metadata.is_file() => Err(CliError::usage(format!(
+            "{path} is not a regular file. Pass - instead, and redirect the output"
+        ))),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+pub fn write_error(path: &Path, error: &io::Error) -> CliError {
+    CliError::other(format!("cannot write {}: {}", path.display(), go::reason(error)))
+        .with_code(ErrorCode::of_io(error))
+}

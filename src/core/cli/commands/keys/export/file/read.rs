@@ -1,0 +1,216 @@
+//! Parses an export file, as TOML or JSON, in any encoding and with any line endings that
+//! `decode_text` accepts.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use solder_base::input::{TextError, decode_text};
+use solder_base::types::Bytes;
+use solder_replica::snapshot::FileKind;
+use toml::Spanned;
+
+use super::{FORMAT, TextOrBase64, decode_base64, pasted};
+
+/// The largest file that is parsed.
+#[derive(Clone, Copy)]
+pub(crate) struct SizeLimit {
+    pub(crate) bytes: u64,
+    keys: usize,
+}
+
+impl SizeLimit {
+    /// Keeps an import within 64 MiB. The TOML parser needs about 1 KiB for each key.
+    pub(crate) const DEFAULT: SizeLimit = SizeLimit { bytes: 8 << 20, keys: 30_000 };
+    pub(crate) const NONE: SizeLimit = SizeLimit { bytes: u64::MAX, keys: usize::MAX };
+}
+
+/// Besides its keys, a file assigns at most `format`, `prefix`, `keys` and `base64-keys`.
+const FIELDS_MAX: usize = 4;
+
+/// A complete file. Its entries are not validated yet, and may contain duplicates.
+pub(crate) struct ParsedFile {
+    pub(crate) prefix: Bytes,
+    pub(crate) entries: Vec<Entry>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    /// `None` in a JSON file, which is usually a single line.
+    pub(crate) line: Option<usize>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParseError {
+    #[error("the file is empty. Create it with `solder export`")]
+    Empty,
+    #[error(
+        "the file is too large: the limit is {} MiB and {} keys. Import one prefix at a time, or \
+         pass --allow-large-file if this machine has enough memory",
+        SizeLimit::DEFAULT.bytes >> 20, SizeLimit::DEFAULT.keys
+    )]
+    TooLarge,
+    #[error("this is a backup. Convert it first with `solder export --backup FILE`")]
+    Snapshot,
+    #[error("the file is {0}")]
+    Packed(FileKind),
+    #[error("the file has no field `format`, so it is truncated or not from `solder export`")]
+    NoFormat,
+    #[error("the file has format {0}, but this version reads only format {FORMAT}. Upgrade Solder")]
+    UnknownFormat(u32),
+    #[error("the file does not end with the line [end], so it may be truncated. Export it again")]
+    NoEnd,
+    #[error("line {line}: this is after the line [end]. Move it into the table [keys]")]
+    AfterEnd { line: usize },
+    #[error("line {line}: {message}")]
+    Toml { line: usize, message: String },
+    #[error("the key {name:?} in base64-keys is {message}")]
+    Base64Key { name: String, message: String },
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Text(#[from] TextError),
+}
+
+/// The field that all formats have. It is checked first, because the others may differ.
+#[derive(Deserialize)]
+struct Header {
+    format: Option<u32>,
+}
+
+/// The fields of a file. `Name` is a string, which in TOML also has a position.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[serde(bound = "Name: Deserialize<'de>")]
+struct Fields<Name> {
+    #[serde(rename = "format")]
+    _format: IgnoredAny,
+    prefix: TextOrBase64,
+    keys: Table<Name>,
+    base64_keys: Option<Table<Name>>,
+    end: Option<Spanned<Table<Name>>>,
+}
+
+/// The entries of a table. Unlike a map, it keeps duplicates, which JSON's parser accepts.
+struct Table<Name>(Vec<(Name, TextOrBase64)>);
+
+pub(crate) fn parse(bytes: Vec<u8>, limit: SizeLimit) -> Result<ParsedFile, ParseError> {
+    match FileKind::of(&bytes) {
+        Some(FileKind::Backup | FileKind::Etcd) => return Err(ParseError::Snapshot),
+        Some(
+            kind @ (FileKind::Compressed(_) | FileKind::Archive { .. } | FileKind::Encrypted(_)),
+        ) => return Err(ParseError::Packed(kind)),
+        _ => {}
+    }
+
+    if bytes.len() as u64 > limit.bytes {
+        return Err(ParseError::TooLarge);
+    }
+    let text = pasted::clean(&decode_text(&bytes)?);
+    drop(bytes);
+    if pasted::count_assignments(&text).saturating_sub(FIELDS_MAX) > limit.keys {
+        return Err(ParseError::TooLarge);
+    }
+
+    match text.trim_start().chars().next() {
+        None => Err(ParseError::Empty),
+        Some('{') => parse_json(&text),
+        Some(_) => parse_toml(&text),
+    }
+}
+
+fn parse_json(text: &str) -> Result<ParsedFile, ParseError> {
+    serde_json::from_str::<Header>(text)?.check()?;
+    serde_json::from_str::<Fields<String>>(text)?.decode(|name| (name, None))
+}
+
+fn parse_toml(text: &str) -> Result<ParsedFile, ParseError> {
+    let line_ends: Vec<usize> = memchr::memchr_iter(b'\n', text.as_bytes()).collect();
+    let line_at = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
+    let syntax_error = |error: toml::de::Error| ParseError::Toml {
+        line: line_at(error.span().map_or(0, |span| span.start)),
+        message: error.message().to_owned(),
+    };
+
+    toml::from_str::<Header>(text).map_err(syntax_error)?.check()?;
+    let mut fields: Fields<Spanned<String>> = toml::from_str(text).map_err(syntax_error)?;
+
+    let end = fields.end.take().ok_or(ParseError::NoEnd)?;
+    let tables = [Some(&fields.keys), fields.base64_keys.as_ref(), Some(end.get_ref())];
+    let offsets = tables.into_iter().flatten().flat_map(Table::offsets);
+    if let Some(offset) = offsets.filter(|offset| *offset > end.span().start).min() {
+        return Err(ParseError::AfterEnd { line: line_at(offset) });
+    }
+
+    fields.decode(|name| {
+        let line = line_at(name.span().start);
+        (name.into_inner(), Some(line))
+    })
+}
+
+impl Header {
+    fn check(self) -> Result<(), ParseError> {
+        match self.format {
+            Some(FORMAT) => Ok(()),
+            Some(format) => Err(ParseError::UnknownFormat(format)),
+            None => Err(ParseError::NoFormat),
+        }
+    }
+}
+
+impl<Name> Fields<Name> {
+    /// `locate` returns the text of a name, and its line.
+    fn decode(
+        self,
+        locate: impl Fn(Name) -> (String, Option<usize>),
+    ) -> Result<ParsedFile, ParseError> {
+        let mut entries = Vec::new();
+        for (name, TextOrBase64(value)) in self.keys.0 {
+            let (name, line) = locate(name);
+            entries.push(Entry { key: name.as_str().into(), value, line });
+        }
+
+        for (name, TextOrBase64(value)) in self.base64_keys.into_iter().flat_map(|table| table.0) {
+            let (name, line) = locate(name);
+            let key = decode_base64(&name).map_err(|message| match line {
+                Some(line) => ParseError::Toml { line, message },
+                None => ParseError::Base64Key { name, message },
+            })?;
+            entries.push(Entry { key, value, line });
+        }
+        Ok(ParsedFile { prefix: self.prefix.0, entries })
+    }
+}
+
+impl Table<Spanned<String>> {
+    fn offsets(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().map(|(name, _)| name.span().start)
+    }
+}
+
+impl<'de, Name: Deserialize<'de>> Deserialize<'de> for Table<Name> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(TableVisitor(PhantomData))
+    }
+}
+
+struct TableVisitor<Name>(PhantomData<Name>);
+
+impl<'de, Name: Deserialize<'de>> Visitor<'de> for TableVisitor<Name> {
+    type Value = Table<Name>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a table of keys and values")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Table<Name>, A::Error> {
+        let mut entries = Vec::new();
+        while let Some(entry) = map.next_entry()? {
+            entries.push(entry);
+        }
+        Ok(Table(entries))
+    }
+}

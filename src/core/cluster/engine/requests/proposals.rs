@@ -1,0 +1,237 @@
+//! Checks commands and membership changes, and proposes them to Raft.
+//!
+//! A cluster is *forming* until all its founding boards have joined. The *auth revision* changes
+//! whenever users or roles change. The *reserve* is what this member may write for devices beyond
+//! the store's quota.
+
+use std::cell::Cell;
+use std::mem;
+use std::time::Duration;
+
+use solder_base::signal::within;
+use solder_base::types::{
+    Bytes, Command, Error, MembershipChange, NodeId, OpOutcome, Outcome, ReservePurpose, TxnOp,
+    TxnRequest, limits,
+};
+use solder_mvcc::store;
+
+use crate::engine::state::command_name;
+use crate::engine::{Applied, Engine, EngineRequest, Proposer};
+use crate::threads::flush_scheduler::BULK_WRITE_BYTES;
+
+/// How long a write waits for missing founding boards. It is short, so that the client receives an
+/// error with the number of missing boards before its own timeout.
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Engine {
+    /// Proposes a client's command. Changes to keys or leases wait until the cluster has formed, so
+    /// that no acknowledged write exists on only one founding board.
+    pub(crate) async fn propose_as_client(
+        &self,
+        command: &Command,
+        auth_revision: &Cell<Option<u64>>,
+    ) -> Result<Applied, Error> {
+        if modifies_data(command) {
+            self.check_intact()?;
+
+            // Fail early, because a board with a full disk may never receive the entries that
+            // `wait_formed` waits for.
+            if needs_quota(command) && !self.has_disk_space() {
+                return Err(Error::NoSpace);
+            }
+            self.wait_formed().await?;
+        }
+
+        self.propose_at(command, auth_revision.get()).await
+    }
+
+    /// Proposes one of Solder's own commands, and returns once it is durable and applied.
+    pub(crate) async fn propose(&self, command: &Command) -> Result<Applied, Error> {
+        self.propose_at(command, None).await
+    }
+
+    /// `auth_revision` is the auth revision at which the client was authorized. If the auth
+    /// revision has changed by the time the command is applied, the command is rejected.
+    pub(crate) async fn propose_at(
+        &self,
+        command: &Command,
+        auth_revision: Option<u64>,
+    ) -> Result<Applied, Error> {
+        self.check_serving()?;
+        let data = self.encode(command, auth_revision);
+
+        // etcd checks the quota before anything else.
+        if needs_quota(command) {
+            self.check_quota(command, data.len() as u64).await?;
+        }
+
+        self.propose_encoded(command, data).await
+    }
+
+    /// Encodes a command. The auth revision is included only if every member's version can decode
+    /// it.
+    fn encode(&self, command: &Command, auth_revision: Option<u64>) -> Bytes {
+        let supports_auth = self.member_table().cluster.level >= Command::AUTH_LEVEL;
+        match auth_revision {
+            Some(revision) if supports_auth => command.encode_authorized(revision),
+            _ => command.encode(),
+        }
+    }
+
+    /// Proposes a transaction although the store is over its quota. Fails with `NoSpace` once the
+    /// reserve is used up. The reserve refills when its writes have been compacted.
+    pub(crate) async fn propose_from_reserve(
+        &self,
+        txn: TxnRequest,
+        purpose: ReservePurpose,
+        auth_revision: Option<u64>,
+    ) -> Result<Applied, Error> {
+        self.check_serving()?;
+
+        // During a NOSPACE alarm, the store rejects a transaction only if it has a put at its top
+        // level. Nesting the puts gets them past that check. All versions behave this way, so a
+        // cluster with mixed versions agrees on the result.
+        let command = Command::Txn(nest(txn));
+        let data = self.encode(&command, auth_revision);
+        let bytes = data.len() as u64;
+
+        let is_allowed = self.with_state(|state| {
+            let reserve = &mut state.storage.quota.reserve;
+            reserve.refill(state.metrics.compacted);
+            reserve.try_spend(purpose, bytes, state.metrics.revision)
+        });
+        if !is_allowed {
+            return Err(Error::NoSpace);
+        }
+
+        let result = self.propose_encoded(&command, data).await;
+        match result {
+            Ok(applied) => Ok(applied.map(unnest)),
+            Err(error) => {
+                if is_refundable(&error) {
+                    self.with_state(|state| state.storage.quota.reserve.refund(purpose, bytes));
+                }
+                Err(error)
+            }
+        }
+    }
+
+    pub(super) async fn propose_encoded(
+        &self,
+        command: &Command,
+        data: Bytes,
+    ) -> Result<Applied, Error> {
+        self.state().check_no_conflict()?;
+        store::check(command)?;
+        if data.len() > limits::COMMAND_BYTES_MAX || command.level() == Command::LARGE_LEVEL {
+            // Boxed, because few commands are large.
+            Box::pin(self.prepare_large(command, data.len() as u64)).await?;
+        } else if !self.is_supported_by_all(command) {
+            return Err(Error::NotCapable);
+        }
+
+        let name = command_name(command);
+        let bytes = data.len();
+        let write = self.request(|slot| EngineRequest::Propose(data, Proposer::new(name, slot)));
+        if bytes < BULK_WRITE_BYTES {
+            return write.await;
+        }
+        Box::pin(self.schedule_bulk_write(bytes, write)).await
+    }
+
+    /// Proposes a membership change once. `info` is stored with the change.
+    pub(crate) async fn propose_membership(
+        &self,
+        change: MembershipChange,
+        info: Bytes,
+    ) -> Result<(), Error> {
+        if self.is_stopping() {
+            return Err(Error::NoLeader);
+        }
+
+        let proposer = |slot| Proposer::new("membership change", slot);
+        self.request(|slot| EngineRequest::ChangeMembers(change, info, proposer(slot))).await?;
+        Ok(())
+    }
+
+    /// Starts a transfer of leadership. `None` means to any other voter.
+    pub(crate) async fn begin_leader_transfer(&self, to: Option<NodeId>) -> Result<(), Error> {
+        self.request(|slot| EngineRequest::TransferLeader(to, slot)).await
+    }
+
+    /// Waits briefly until all founding boards have joined. Fails with `StillForming` if some are
+    /// still missing.
+    async fn wait_formed(&self) -> Result<(), Error> {
+        // A board that has just joined may not know yet that the cluster is still forming.
+        if !self.state().has_cluster_state() {
+            self.read_barrier().await?;
+            self.with_state(|state| state.set_has_cluster_state());
+        }
+        if self.missing_boards().is_none() {
+            return Ok(());
+        }
+
+        let formed = self.wait_until(|| self.missing_boards().is_none());
+        within(FORMATION_TIMEOUT.min(self.request_timeout()), formed).await;
+
+        match self.missing_boards() {
+            Some((missing, size)) => Err(Error::StillForming { missing, size }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns whether a write from the reserve is known to have stored nothing. After a timeout, for
+/// example, it may still be applied.
+fn is_refundable(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::NoSpace
+            | Error::Corrupt
+            | Error::NotReady
+            | Error::TooManyRequests
+            | Error::LeaseNotFound
+    )
+}
+
+/// Wraps each branch of `txn` in an unconditional transaction.
+fn nest(mut txn: TxnRequest) -> TxnRequest {
+    for branch in [&mut txn.success, &mut txn.failure] {
+        let ops = mem::take(branch);
+        let nested = TxnRequest { success: ops, ..TxnRequest::default() };
+        branch.push(TxnOp::Txn(Box::new(nested)));
+    }
+    txn
+}
+
+/// Removes the level of nesting that `nest` has added.
+fn unnest(mut outcome: Outcome) -> Outcome {
+    if let Outcome::Txn(txn) = &mut outcome
+        && let Some(OpOutcome::Txn { parts, .. }) = txn.parts.pop()
+    {
+        txn.parts = parts;
+    }
+    outcome
+}
+
+/// The commands that etcd checks against the quota: puts, transactions with a put, new leases.
+fn needs_quota(command: &Command) -> bool {
+    match command {
+        Command::Put(_) | Command::LeaseGrant { .. } => true,
+        Command::Txn(txn) => txn.has_put(),
+        _ => false,
+    }
+}
+
+/// Returns whether the command changes clients' data.
+fn modifies_data(command: &Command) -> bool {
+    match command {
+        Command::Put(_)
+        | Command::DeleteRange(_)
+        | Command::Compact { .. }
+        | Command::LeaseGrant { .. }
+        | Command::LeaseRevoke { .. } => true,
+        Command::Txn(txn) => txn.has_write(),
+        _ => false,
+    }
+}

@@ -1,0 +1,103 @@
+//! Runs queries and maintenance jobs on the store thread.
+//!
+//! A *query* is a closure that reads the store. Each query needs a permit, which bounds the store
+//! thread's queue.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use solder_base::budget::BudgetPermit;
+use solder_base::types::{Error, Revision};
+use solder_mvcc::store::ReadError;
+
+use super::range::reserve;
+use crate::engine::{Engine, EngineRequest};
+use crate::threads::defragment::DefragmentError;
+use crate::threads::oneshot::{self, StoreReply};
+use crate::threads::store_thread::{StoreJob, StoreThread};
+
+impl Engine {
+    /// Runs a query on the store as it is now.
+    pub(crate) async fn query<T: Send + 'static>(
+        self: &Rc<Self>,
+        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Error> {
+        let _permit = self.query_permit().await?;
+        self.with_request_timeout(self.wait_replayed()).await?;
+
+        let (query, reply) = oneshot::query(work);
+        self.submit(EngineRequest::ReadLocal(query));
+        reply.get().await
+    }
+
+    /// Like `query`, but for a further slice of a long read. Other queries may overtake it.
+    pub(crate) async fn scan<T: Send + 'static>(
+        self: &Rc<Self>,
+        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Error> {
+        let _permit = self.query_permit().await?;
+
+        let (query, reply) = oneshot::query(work);
+        self.submit(EngineRequest::Store(StoreJob::Scan(query)));
+        reply.get().await
+    }
+
+    /// Like `query`, but only once the store has everything that was acknowledged before this call.
+    pub(super) async fn query_linearizable<T: Send + 'static>(
+        self: &Rc<Self>,
+        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Error> {
+        let _permit = self.query_permit().await?;
+        self.state().check_no_conflict()?;
+
+        let (query, reply) = oneshot::query(work);
+        self.submit(EngineRequest::Read(query));
+        reply.get().await
+    }
+
+    /// Waits for a permit to query the store. The caller holds the permit until the result arrives.
+    pub(super) async fn query_permit(&self) -> Result<BudgetPermit, Error> {
+        self.check_serving()?;
+
+        match self.budgets.queries.try_acquire(1) {
+            Some(permit) => Ok(permit),
+            // Waiting is rare. Boxing it keeps the future of every query small.
+            None => Box::pin(reserve(&self.budgets.queries, 1)).await,
+        }
+    }
+
+    /// Fails if this member is stopping or its data is corrupt.
+    pub(super) fn check_serving(&self) -> Result<(), Error> {
+        if self.is_stopping() {
+            return Err(Error::NoLeader);
+        }
+        self.check_intact()
+    }
+
+    /// Waits until everything that was acknowledged before this call can be read here.
+    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+        self.state().check_no_conflict()?;
+        self.request(EngineRequest::Barrier).await
+    }
+
+    /// How long ago a revision was created, or `None` if this member did not observe it.
+    pub(crate) fn revision_age(&self, revision: Revision) -> Option<Duration> {
+        let created_at = self.with_state(|state| state.revision_time(revision))?;
+        Some(created_at.elapsed())
+    }
+
+    /// Starts writing all pending changes to the database.
+    pub(crate) fn flush(&self) {
+        self.submit(EngineRequest::Store(StoreJob::FlushAll));
+    }
+
+    pub(crate) async fn defragment(&self) -> Result<(), DefragmentError> {
+        if self.is_stopping() {
+            return Err(Error::NoLeader.into());
+        }
+
+        let reply = StoreReply::new();
+        self.submit(EngineRequest::Store(StoreJob::Defragment(reply.clone())));
+        reply.get().await?
+    }
+}

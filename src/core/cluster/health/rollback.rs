@@ -1,0 +1,237 @@
+//! Logs, repeats and explains warnings about rolled-back storage (`raft::Notice`).
+//! Storage is rolled back if it has lost writes that it had acknowledged, as when an SD card is
+//! replaced by an older copy.
+//!
+//! A member with rolled-back storage normally stops voting until a leader has sent it the lost
+//! entries again. It follows a leader only once a majority of the voters has *confirmed* that
+//! leader without it.
+//!
+//! Meanwhile `/readyz` returns 503, and serializable reads return the old data. If the only voter
+//! has older data than a learner, it rejects writes, and the error has the steps to keep either
+//! copy.
+
+use std::time::{Duration, Instant};
+
+use solder_base::logging::RateLimit;
+use solder_base::types::notes::NO_LEADER;
+use solder_base::types::{EntryId, Index, scaled_timeout};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
+use solder_raft::Notice;
+
+use crate::engine::Engine;
+use crate::remedy::{self, Card, Responders};
+
+/// How often to check whether a reminder is needed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The delay before a warning. If a leader can repair the rolled-back storage, it has started by
+/// then.
+const WARN_AFTER: Duration = Duration::from_secs(20);
+
+/// The reminder is repeated until an operator has acted.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Decides when to log about rolled-back storage.
+pub(super) struct RollbackLog {
+    checked_at: Instant,
+    rolled_back_since: Option<Instant>,
+    reminders: RateLimit,
+    peer_rollbacks: RateLimit,
+}
+
+impl RollbackLog {
+    pub(super) fn new(now: Instant) -> RollbackLog {
+        RollbackLog {
+            checked_at: now,
+            rolled_back_since: None,
+            reminders: RateLimit::every(REMINDER_INTERVAL),
+            peer_rollbacks: RateLimit::default(),
+        }
+    }
+
+    /// Logs a notice from Raft. In their names, "old" means rolled back, and "whole" means
+    /// repaired.
+    pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
+        match *notice {
+            Notice::StorageIsOld { by, last, votes } => {
+                log_own_rollback(&engine.display_name(by), last, votes);
+            }
+            Notice::StorageIsWhole { last } => {
+                self.rolled_back_since = None;
+                log::info!("this board has all data again, up to entry {last}, and can vote");
+            }
+            Notice::PeerIsOld { peer, acknowledged } => {
+                self.log_peer_rollback(&engine.display_name(peer), acknowledged);
+            }
+            Notice::LeaderWasSilent { .. } => {}
+        }
+    }
+
+    fn log_peer_rollback(&mut self, peer: &str, acknowledged: Index) {
+        let Some(suppressed) = self.peer_rollbacks.try_acquire(Instant::now()) else { return };
+        log::warn!(
+            "the storage of {peer} was rolled back, and has lost acknowledged entries up to \
+             {acknowledged}. Sending the entries again{suppressed}"
+        );
+    }
+
+    /// Rolled-back storage that no leader is repairing needs an operator, so every member that
+    /// knows of it logs a reminder.
+    pub(super) fn remind(&mut self, engine: &Engine, now: Instant) {
+        if now.saturating_duration_since(self.checked_at) < CHECK_INTERVAL {
+            return;
+        }
+        self.checked_at = now;
+
+        let has_leader = engine.has_leader() && engine.raft().is_leader_confirmed();
+        let problem = if has_leader { None } else { explain(engine) };
+        let Some(problem) = problem else {
+            self.rolled_back_since = None;
+            return;
+        };
+
+        let since = *self.rolled_back_since.get_or_insert(now);
+        if now - since < scaled_timeout(WARN_AFTER) {
+            return;
+        }
+
+        let may_remind = self.reminders.try_acquire(now).is_some();
+        if may_remind {
+            log::warn!("{NO_LEADER}: {problem}");
+        }
+    }
+}
+
+/// `reporter` is the member that knows that this board's WAL once went beyond `last`. `still_votes`
+/// is true for one of exactly two voters, because the other voter has every committed entry.
+fn log_own_rollback(reporter: &str, last: EntryId, still_votes: bool) {
+    let consequence = if still_votes {
+        "The other voter will send the missing data"
+    } else {
+        "Until the leader has sent the missing data, this board does not vote or serve \
+         linearizable reads. Serializable reads return its old data"
+    };
+    log::warn!(
+        "this board's storage was rolled back. Its WAL ends at entry {last}, but {reporter} knows \
+         that it had more data. Possible causes are an older image of the SD card, an SD card \
+         that loses writes, or a system that keeps changes only in memory. {consequence}"
+    );
+}
+
+/// Why this member is not ready, for its status and `/readyz`.
+pub(super) fn condition(engine: &Engine) -> Option<Condition> {
+    let node = engine.raft();
+    if !node.is_rolled_back() {
+        return None;
+    }
+
+    let state = if node.is_leader_confirmed() {
+        "The leader is sending the missing data"
+    } else {
+        "The board is waiting for a leader that has a quorum without this board"
+    };
+    Some(STORAGE_ROLLED_BACK.with(format!("this board's storage was rolled back. {state}"), ""))
+}
+
+/// The names of the voters whose storage was rolled back.
+pub(super) fn rolled_back_voters(engine: &Engine) -> Vec<String> {
+    let node = engine.raft();
+    let mut names = Vec::new();
+    for &id in &node.membership().voters {
+        let is_rolled_back = if id == node.id() {
+            node.is_rolled_back()
+        } else {
+            node.rolled_back_peers().contains(&id)
+        };
+        if is_rolled_back {
+            names.push(engine.display_name(id));
+        }
+    }
+
+    names.sort();
+    names
+}
+
+/// If rolled-back storage prevents a leader from being elected or trusted, explains that and
+/// what an operator can do.
+pub(super) fn explain(engine: &Engine) -> Option<String> {
+    let rolled_back = rolled_back_voters(engine);
+    if rolled_back.is_empty() {
+        return None;
+    }
+
+    if engine.membership().voters.len() == 1 {
+        Some(explain_only_voter(engine, &rolled_back[0]))
+    } else {
+        Some(explain_several_voters(engine, &rolled_back))
+    }
+}
+
+fn explain_only_voter(engine: &Engine, voter: &str) -> String {
+    let problem =
+        format!("the only voter, {voter}, rejects writes because its storage was rolled back");
+
+    let (last, newest) = newest_log(engine);
+    let knows_newer_data = newest != voter;
+    if knows_newer_data {
+        format!(
+            "{problem}. {newest} has newer data, up to entry {last}. To keep the newer data, stop \
+             {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then, \
+             on each other board, {}",
+            remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
+            engine.rejoin_advice()
+        )
+    } else {
+        format!(
+            "{problem}. Start the learner that has newer data. To keep the older data instead, \
+             start {voter} with --force-new-cluster"
+        )
+    }
+}
+
+fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
+    let voters = engine.membership().voters.len();
+    let count = rolled_back.len();
+    let names = rolled_back.join(", ");
+    let problem = format!(
+        "the storage of {count} of {voters} voters was rolled back ({names}). These voters cannot \
+         vote until a leader sends them the missing data"
+    );
+
+    let (last, newest) = newest_log(engine);
+    let newest_data = format!("{newest} has the newest known data, up to entry {last}");
+    let recovery = format!(
+        "stop the other boards and {}. Then, on each other board, {}",
+        remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
+        engine.rejoin_advice()
+    );
+
+    let needed = engine.membership().quorum_size();
+    let intact = voters - count;
+    if intact < needed {
+        format!(
+            "{problem}, and no leader can be elected without them. {newest_data}. To keep that \
+             data, {recovery}"
+        )
+    } else {
+        format!(
+            "{problem}, so {needed} other voters must be online. Start the missing voters. \
+             {newest_data}. If the missing voters are lost for good, {recovery}"
+        )
+    }
+}
+
+/// The end of the longest log, and the name of the member that has it.
+fn newest_log(engine: &Engine) -> (EntryId, String) {
+    let node = engine.raft();
+
+    // The higher id wins a tie, so that all boards name the same member.
+    let mut newest = (node.last(), node.id());
+    for (id, last) in node.peer_log_ends() {
+        newest = newest.max((last, id));
+    }
+
+    let (last, id) = newest;
+    (last, engine.display_name(id))
+}

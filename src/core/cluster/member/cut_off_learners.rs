@@ -1,0 +1,107 @@
+//! Moves the leadership if the leader cannot reach a learner that another voter reaches, as happens
+//! if both are behind NAT.
+//!
+//! A learner without a leader connects to every voter that it can find. So while a learner is
+//! missing, the leader asks the voters for their connections. Nobody dials a board for this.
+//! `autopilot::Handover` covers voters that are cut off, and spaces out both kinds of handover.
+//!
+//! ```text
+//!   topic "links"  -->  [the IDs of the connected members]
+//! ```
+
+use std::future::ready;
+use std::time::Duration;
+
+use async_io::Timer;
+use serde_json::json;
+use solder_base::signal::within;
+use solder_base::types::{NodeId, scaled_timeout};
+use solder_replica::{PeerRequest, PeerResponse};
+
+use super::Member;
+use crate::engine::Engine;
+
+const TOPIC: &str = "links";
+
+/// Two checks in a row must agree, because a board that returns may connect to a follower first.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A voter that reaches all running voters, and a learner that the leader does not reach.
+#[derive(Clone, Copy, PartialEq)]
+struct Hub {
+    voter: NodeId,
+    learner: NodeId,
+}
+
+impl Member {
+    pub(super) fn serve_links(&self) {
+        let engine = self.engine.clone();
+        self.board_calls().serve_topic(TOPIC, move |()| ready(Some(connected_peers(&engine))));
+    }
+
+    /// Background task that hands over to a `Hub`.
+    pub(super) async fn reconnect_learners(&self) {
+        let mut previous = None;
+        loop {
+            Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
+
+            let found = self.find_hub().await;
+            if let Some(Hub { voter, learner }) = found
+                && found == previous
+            {
+                self.engine.hand_over_for_learner(voter, learner);
+            }
+            previous = found;
+        }
+    }
+
+    async fn find_hub(&self) -> Option<Hub> {
+        let engine = &self.engine;
+        if !engine.is_leader() {
+            return None;
+        }
+
+        let connected = connected_peers(engine);
+        let is_missing = |id: &NodeId| {
+            engine.is_learner(*id) && !connected.contains(id) && !engine.raft().is_responsive(*id)
+        };
+        if !engine.membership().members().any(|id| is_missing(&id)) {
+            return None;
+        }
+
+        let timeout = engine.call_timeouts().board_call;
+        let voters = Vec::from_iter(connected.iter().copied().filter(|id| engine.is_voter(*id)));
+        for &voter in voters.iter().filter(|id| engine.can_lead(**id)) {
+            let response = self.board_calls().call_topic(voter, TOPIC, (), timeout).await;
+            let links: Vec<NodeId> = response.unwrap_or_default();
+
+            let reaches_voters = voters.iter().all(|id| *id == voter || links.contains(id));
+            if reaches_voters
+                && let Some(learner) = links.into_iter().find(is_missing)
+                && responds_through(engine, voter, learner).await
+            {
+                return Some(Hub { voter, learner });
+            }
+        }
+        None
+    }
+}
+
+/// Has the voter forward a request, because a board that has lost power may still look connected.
+async fn responds_through(engine: &Engine, voter: NodeId, learner: NodeId) -> bool {
+    let timeout = engine.call_timeouts().board_call;
+    let request = PeerRequest::BoardCall {
+        target: learner,
+        timeout_ms: timeout.as_millis() as u32,
+        body: json!({ "topic": TOPIC, "request": null }).to_string(),
+    };
+
+    let response = within(timeout, engine.call_peer_without_timeout(voter, request)).await;
+    matches!(response, Some(PeerResponse::BoardCall(Ok(_))))
+}
+
+/// The members that are connected to this member, and respond.
+fn connected_peers(engine: &Engine) -> Vec<NodeId> {
+    let links = engine.peer_links();
+    links.iter().filter(|link| link.disconnected_for.is_none()).map(|link| link.id).collect()
+}

@@ -1,0 +1,184 @@
+//! `Member`, the handle to a running cluster member. It combines the engine with the modules around
+//! it, and serves the requests of clients.
+//!
+//! `Member` itself has the KV and watch calls and the member's identity. Every other call belongs
+//! to one area, such as `member.auth()`. `start` shows how the parts are connected.
+//!
+//! Sockets, HTTP and permission checks live in other crates.
+
+mod absences;
+mod auto_compaction;
+mod board_calls;
+mod client_urls;
+mod cluster;
+mod compactor;
+mod comparisons;
+mod conflicts;
+mod credential_source;
+mod cut_off_learners;
+mod full_map;
+mod hidden_compares;
+mod hidden_keys;
+mod hidden_leases;
+mod identity;
+mod kv;
+mod leases;
+mod local_reads;
+mod maintenance;
+mod own_lease;
+mod quota_recovery;
+mod role_times;
+mod start;
+mod storage_checks;
+mod store_reports;
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+pub use solder_base::types::ClusterRow as ClusterSettings;
+pub use solder_peer::{CaBackup, PeerMetrics};
+pub use solder_replica::BoardCallError;
+pub use solder_replica::snapshot::SnapshotScope;
+
+use solder_base::types::CallTimeouts;
+
+use self::absences::Absences;
+pub use self::board_calls::BoardCallHandle;
+use self::board_calls::BoardCallHandler;
+pub use self::client_urls::client_urls;
+pub use self::cluster::{Cluster, Committed, StartedMember};
+pub use self::kv::Header;
+pub use self::leases::{LeaseHandle, TimeToLive};
+pub use self::local_reads::{changes_after, into_events};
+pub use self::maintenance::{MaintenanceHandle, SnapshotReader, Status};
+pub use self::own_lease::{LeaseOutcome, OwnLease};
+use crate::access::Access;
+use crate::certificates::Certificates;
+use crate::engine::Engine;
+pub use crate::engine::member_table::MemberInfo;
+pub use crate::engine::opened::OpenedMember;
+pub use crate::engine::{
+    Applied, DiskLatency, FatalError, MemberMetrics, PING_INTERVAL, RangeReader, SharedEvent,
+    Trace, Waiters, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
+};
+use crate::health::Health;
+use crate::join::Joining;
+pub use crate::membership::{ClusterSettingsChange, MemberRole, MembershipHandle, is_peer_url};
+pub use crate::threads::defragment::DefragmentError;
+pub use crate::threads::liveness::Liveness;
+
+/// A handle to a running member. It is cheap to clone and cannot leave the main thread.
+#[derive(Clone)]
+pub struct Member {
+    engine: Rc<Engine>,
+    modules: Rc<Modules>,
+    /// The *auth revision* counts the changes to users and roles. This is its value when the
+    /// client's permissions were checked. A write is rejected if the revision has changed by the
+    /// time it is applied, because the client may have lost its permission. `None` for Solder's own
+    /// handles.
+    auth_revision: Cell<Option<u64>>,
+}
+
+/// The modules around the engine. Each uses only the engine and the modules listed before it.
+struct Modules {
+    health: Rc<Health>,
+    certificates: Rc<Certificates>,
+    joining: Rc<Joining>,
+    access: Access,
+    board_calls: BoardCallHandler,
+    absences: Rc<Absences>,
+}
+
+impl Member {
+    /// Users, logins and access tokens.
+    pub fn auth(&self) -> &Access {
+        &self.modules.access
+    }
+
+    /// This member's keys and certificates, and the cluster's CA.
+    pub fn certificates(&self) -> &Certificates {
+        &self.modules.certificates
+    }
+
+    /// Metrics, and the conditions (problems) of this member and its cluster.
+    pub fn health(&self) -> &Health {
+        &self.modules.health
+    }
+
+    /// Invitations, and how boards found a cluster, join it, move and replace each other.
+    pub fn joining(&self) -> &Joining {
+        &self.modules.joining
+    }
+
+    /// The list of members, changes to it, and the cluster settings.
+    pub fn membership(&self) -> MembershipHandle<'_> {
+        MembershipHandle::new(&self.engine, self.auth_revision.get())
+    }
+
+    /// Requests to the API servers of other boards.
+    pub fn board_calls(&self) -> BoardCallHandle<'_> {
+        BoardCallHandle { member: self }
+    }
+
+    /// How long to wait for other members.
+    pub fn call_timeouts(&self) -> CallTimeouts {
+        self.engine.call_timeouts()
+    }
+
+    /// Lease requests.
+    pub fn leases(&self) -> LeaseHandle<'_> {
+        LeaseHandle { member: self }
+    }
+
+    /// Snapshots, defragmentation, alarms, hashes, status and leadership transfer.
+    pub fn maintenance(&self) -> MaintenanceHandle<'_> {
+        MaintenanceHandle { member: self }
+    }
+
+    /// A handle for one client's requests. If authentication is enabled, its writes are rejected
+    /// until `authorize` is called, because auth revision 0 is never valid.
+    pub fn for_client(&self) -> Member {
+        Member { auth_revision: Cell::new(Some(0)), ..self.clone() }
+    }
+
+    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows
+    /// them at any revision.
+    pub fn authorize(&self, auth_revision: Option<u64>) {
+        self.auth_revision.set(auth_revision);
+    }
+
+    /// Starts the trace of a request. Returns `None` if too many requests are being traced.
+    pub fn start_trace(&self) -> Option<Trace> {
+        Trace::start(&self.engine)
+    }
+
+    /// Runs `future` on this thread, with few wake-ups while the member is idle. Each poll of
+    /// `future` must poll the future that runs this member.
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.engine.block_on(future)
+    }
+
+    /// Waits until this member can serve.
+    pub async fn ready(&self) {
+        while self.read_barrier().await.is_err() {
+            self.engine
+                .wait_until(|| self.engine.has_leader() && !self.engine.is_repairing())
+                .await;
+        }
+    }
+
+    /// Waits until all entries that were known to be committed before this member started are
+    /// applied. Reads wait for this automatically.
+    pub async fn wait_replayed(&self) {
+        self.engine.wait_replayed().await;
+    }
+
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending
+    /// changes to the database. The member's future then completes.
+    pub async fn stop(&self) {
+        // A leader saves the remaining lifetimes of access tokens, for the next leader to count
+        // from.
+        self.auth().checkpoint_token_leases().await;
+        self.engine.stop().await;
+    }
+}

@@ -1,0 +1,192 @@
+//! Reports from the worker threads to the main thread, through a single inbox.
+//!
+//! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
+//!
+//! *Pending* changes are applied in memory, but not yet *flushed* to the database.
+
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use solder_base::types::{
+    AlarmKind, Bytes, EntryId, Index, LeaseId, Lineage, Membership, NodeId, Outcome, ProposalId,
+    Revision,
+};
+use solder_mvcc::lease::LeaseChange;
+use solder_mvcc::store::{Lease, Store, StoreError, Usage};
+use solder_raft::WriteTicket;
+use solder_replica::TransferDone;
+use solder_wal::WalError;
+
+use super::oneshot::Deliver;
+use super::operation_counts::OperationCounts;
+use super::pins::HistoryPin;
+use super::token_feed::TokenRow;
+use super::watch_feed::{EventBatch, ScanResult};
+
+pub(crate) enum ThreadReport {
+    /// The WAL has synced all writes up to this ticket, Raft's sequence number for a write. `took`
+    /// is `None` if that needed no sync.
+    Persisted {
+        ticket: WriteTicket,
+        took: Option<Duration>,
+    },
+    /// Whether the WAL has enough free disk space.
+    WalSpace(bool),
+    /// Whether the store can apply more entries. False while pending changes are at their limit.
+    StoreSpace(bool),
+    /// Whether the database has space for the maximum amount of pending changes.
+    DatabaseSpace(DatabaseSpace),
+    Applied(Box<AppliedReport>),
+    /// The store has finished a step of sending or receiving a copy of its contents.
+    Transfer(TransferDone),
+    /// There is not enough disk space for the store that the leader is sending. Holds the error.
+    /// The transfer is retried.
+    TransferDiskFull(String),
+    /// A slice of history, for watchers that are behind.
+    Scanned(ScanResult),
+    /// Query results that are ready for delivery to tasks on the main thread.
+    QueryResults(Vec<Arc<dyn Deliver>>),
+    /// The database has all entries up to `index`. `took` is the duration of the transaction, if
+    /// there was one.
+    Flushed {
+        index: Index,
+        size: StoreSize,
+        took: Option<Duration>,
+    },
+    /// The store has stopped applying entries. The `RepairLog` says why.
+    StoreDamaged,
+    RecheckFailed,
+    /// A recheck has brought the store to the entry `at`. `StoreRepaired` follows.
+    StoreResumed {
+        at: EntryId,
+        membership: Membership,
+        lineage: Lineage,
+    },
+    /// The store is usable again, and its state has been reported.
+    StoreRepaired {
+        revision: Revision,
+        compacted: Revision,
+    },
+    WalChecked,
+    /// The WAL needs its damaged segments until the store has flushed this entry.
+    WalRetired(Index),
+    Failed(ThreadError),
+}
+
+/// Whether the database can grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DatabaseSpace {
+    Available,
+    DiskFull,
+    /// The database has reached the size of its memory map. Free disk space does not help.
+    MapFull,
+}
+
+/// The size of the store at one instant.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StoreSize {
+    pub(crate) database: Usage,
+    pub(crate) pending_bytes: u64,
+    /// The size includes compacted history that is yet to be removed.
+    pub(crate) has_garbage: bool,
+}
+
+impl StoreSize {
+    pub(crate) fn of(store: &Store) -> StoreSize {
+        StoreSize {
+            database: store.usage(),
+            pending_bytes: store.pending_bytes(),
+            has_garbage: !store.is_gc_done(store.compacted()),
+        }
+    }
+}
+
+/// A failure of a worker thread. It halts the member, or ends the process.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ThreadError {
+    #[error(transparent)]
+    Store(StoreError),
+    #[error(transparent)]
+    Wal(WalError),
+    #[error("the {thread} thread has panicked: this is a bug")]
+    Panicked { thread: &'static str },
+}
+
+/// The effects of a batch of applied entries, and the state of the store after it.
+pub(crate) struct AppliedReport {
+    /// The index of the last applied entry.
+    pub(crate) index: Index,
+    /// The outcomes of this member's own proposals.
+    pub(crate) outcomes: Vec<(ProposalId, Outcome)>,
+    /// Keeps the history that the outcomes refer to readable, if there is any.
+    pub(crate) pin: Option<HistoryPin>,
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) size: StoreSize,
+    pub(crate) operations: OperationCounts,
+    /// When the first of these entries was handed to the store.
+    pub(crate) queued_at: Instant,
+    /// How long applying took, and for how many entries.
+    pub(crate) took: Duration,
+    pub(crate) entries: u64,
+    /// Changes of leases by these entries.
+    pub(crate) leases: Vec<LeaseChange>,
+    /// All leases, if the whole store was replaced.
+    pub(crate) all_leases: Option<Vec<(LeaseId, Lease)>>,
+    /// The compacted revision, if one of these entries was a compaction.
+    pub(crate) compaction: Option<Revision>,
+    /// `Store::state_hash` after each entry.
+    pub(crate) checksums: Vec<(EntryId, u32)>,
+    /// The changes that watchers are interested in.
+    pub(crate) watch_events: EventBatch,
+    /// All alarms, if they may have changed.
+    pub(crate) alarms: Option<Vec<(NodeId, AlarmKind)>>,
+    /// All rows of members, if they may have changed.
+    pub(crate) members: Option<Vec<(NodeId, Bytes)>>,
+    /// All access tokens, if they may have changed.
+    pub(crate) tokens: Option<Vec<TokenRow>>,
+}
+
+#[derive(Default)]
+pub(crate) struct ReportInbox {
+    state: Mutex<InboxState>,
+}
+
+#[derive(Default)]
+struct InboxState {
+    reports: Vec<ThreadReport>,
+    waker: Option<Waker>,
+}
+
+impl ReportInbox {
+    pub(crate) fn send(&self, report: ThreadReport) {
+        let mut state = self.lock();
+        let was_empty = state.reports.is_empty();
+        state.reports.push(report);
+
+        if was_empty && let Some(waker) = state.waker.clone() {
+            drop(state);
+            waker.wake();
+        }
+    }
+
+    /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when
+    /// there are more.
+    pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
+        assert!(into.is_empty(), "earlier reports were not handled");
+
+        let mut state = self.lock();
+        mem::swap(&mut state.reports, into);
+
+        let is_registered = state.waker.as_ref().is_some_and(|current| current.will_wake(waker));
+        if !is_registered {
+            state.waker = Some(waker.clone());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, InboxState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,108 @@
+//! Parses the settings through which other programs reach the devices: the listeners for the
+//! protocol of pigpiod (a GPIO daemon), and the MQTT broker for Home Assistant.
+
+use std::net::{IpAddr, SocketAddr};
+
+use solder_base::input;
+use solder_device_agent::mqtt::{Broker, Tls};
+use solder_device_agent::pigpio::PigpioSettings;
+
+use crate::error::{ConfigError, ValueError};
+use crate::reader::SettingsReader;
+use crate::services::parse_listen_address;
+
+const PIGPIO_PORT: u16 = 8888;
+const MQTT_PORT: u16 = 1883;
+const MQTTS_PORT: u16 = 8883;
+
+/// Parses the listen addresses and options for pigpiod's protocol.
+pub(crate) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<PigpioSettings, ConfigError> {
+    let mut listen = Vec::new();
+    for item in reader.list("pigpio") {
+        let Some(listener) = parse_pigpio_listener(&item) else {
+            return Err(reader.error("pigpio", ValueError::InvalidPigpioAddress { text: item }));
+        };
+        listen.push(listener);
+    }
+
+    let mut allow: Vec<IpAddr> = Vec::new();
+    for item in reader.list("pigpio-allow") {
+        let Ok(address) = item.parse() else {
+            return Err(reader.error("pigpio-allow", ValueError::InvalidIpAddress { text: item }));
+        };
+        allow.push(address);
+    }
+
+    // The protocol has no authentication, so a listener on the network needs a list of clients.
+    for &(address, _) in &listen {
+        if allow.is_empty() && !address.ip().is_loopback() {
+            return Err(reader.error("pigpio", ValueError::PigpioExposed { address }));
+        }
+    }
+
+    // With `keep`, a connection's first write to a line cannot switch it off.
+    let ignores_first_off =
+        reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
+    Ok(PigpioSettings { listen, allow, ignores_first_off })
+}
+
+/// Parses `ADDRESS`, or `ADDRESS=BOARD` for a listener that serves another board's lines.
+fn parse_pigpio_listener(text: &str) -> Option<(SocketAddr, Option<String>)> {
+    let (address, board) = match text.split_once('=') {
+        Some((address, board)) => (address, Some(input::unquote(board).to_owned())),
+        None => (text, None),
+    };
+
+    let address = parse_listen_address(address, PIGPIO_PORT)?;
+    Some((address, board))
+}
+
+/// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
+pub(crate) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, ConfigError> {
+    let text = reader.text("mqtt");
+    let ca = reader.optional_path("mqtt-ca")?;
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let (scheme, authority) = text.split_once("://").unwrap_or(("mqtt", &text));
+    let tls = match (scheme.to_ascii_lowercase().as_str(), ca) {
+        ("mqtt", None) => Tls::Off,
+        ("mqtt", Some(_)) => return Err(reader.error("mqtt-ca", ValueError::MqttCaWithoutTls)),
+        ("mqtts", None) => Tls::SystemCas,
+        ("mqtts", Some(file)) => Tls::Ca(file),
+        _ => return Err(reader.error("mqtt", ValueError::InvalidMqttScheme)),
+    };
+    let broker = parse_broker(authority, tls).map_err(|error| reader.error("mqtt", error))?;
+
+    reader.record("mqtt", broker.url().to_string());
+    Ok(Some(broker))
+}
+
+/// Parses `[USER[:PASSWORD]@]HOST[:PORT]`.
+fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, ValueError> {
+    let (user, address) = match authority.rsplit_once('@') {
+        Some((credentials, address)) => {
+            let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+            (Some((name.to_owned(), password.into())), address)
+        }
+        None => (None, authority),
+    };
+
+    let address = address.trim_end_matches('/');
+    let default_port = if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT };
+    let (host, port) = match address.rsplit_once(':') {
+        // A colon inside an IPv6 address does not start the port.
+        Some((host, port)) if !port.ends_with(']') => {
+            let port = port.parse().map_err(|_| ValueError::InvalidMqttPort)?;
+            (host, port)
+        }
+        _ => (address, default_port),
+    };
+
+    let host = host.trim_matches(['[', ']']).to_owned();
+    if host.is_empty() {
+        return Err(ValueError::NoMqttHost);
+    }
+    Ok(Broker { host, port, user, tls })
+}

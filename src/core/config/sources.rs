@@ -1,0 +1,271 @@
+//! The unparsed configuration of a server: its flags, environment variables and config files.
+//!
+//! Other processes act for a server, for example to switch its outputs off after a crash. They get
+//! its [`Sources`], because the config file may have changed since the server started.
+//!
+//! A reload replaces the files, but most settings cannot change while the server runs. If such a
+//! setting was edited, its value comes from the files that the server started with. For example,
+//! `solder fail-safe` must look in the data directory that is in use.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use solder_base::input;
+use solder_base::system::if_exists;
+#[cfg(feature = "gpio")]
+use solder_device_agent::DeviceSettings;
+use solder_programs::Program;
+use solder_services::ServiceSettings;
+
+use crate::error::ConfigError;
+use crate::file::{self, FileEntry};
+use crate::raw::{self, RawSettings};
+use crate::{Dialect, Flags, HostInfo, KEYS, Key, Settings, drop_ins, resolve};
+
+/// Everything that a server was configured with. The serialized form must stay compatible: after an
+/// upgrade, the new version reads what the old version has written.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sources {
+    #[serde(default)]
+    dialect: Dialect,
+    flags: BTreeMap<String, String>,
+    environment: BTreeMap<String, String>,
+    current_dir: PathBuf,
+    /// Where the config file is expected. The default file does not have to exist.
+    config_path: Option<PathBuf>,
+    /// The main config file, if there was one, and then the drop-ins.
+    files: Vec<ConfigFile>,
+    /// The files that the server started with. `None` unless a change is waiting for a restart.
+    #[serde(default)]
+    started_files: Option<Vec<ConfigFile>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConfigFile {
+    pub(crate) path: PathBuf,
+    pub(crate) content: Vec<u8>,
+}
+
+impl ConfigFile {
+    pub(crate) fn read(path: PathBuf) -> Result<ConfigFile, ConfigError> {
+        let content = input::read_settings_file(&path).map_err(ConfigError::reading(&path))?;
+        Ok(ConfigFile { path, content })
+    }
+
+    pub(crate) fn entries(&self) -> Result<Vec<FileEntry>, ConfigError> {
+        file::parse_entries(&self.content)
+            .map_err(|source| ConfigError::File { path: self.path.clone(), source })
+    }
+}
+
+/// The settings that are needed to run a server's programs and to drive its outputs.
+pub struct ProgramSettings {
+    pub name: String,
+    pub data_dir: PathBuf,
+    pub services: ServiceSettings,
+    pub on_alert: Option<Program>,
+    #[cfg(feature = "gpio")]
+    pub devices: Option<DeviceSettings>,
+}
+
+impl Sources {
+    /// Reads the config files. If `earlier` has the same config path, uses its content instead.
+    pub fn read(
+        flags: &Flags,
+        host: &HostInfo,
+        earlier: Option<&Sources>,
+    ) -> Result<Sources, ConfigError> {
+        let config_path = raw::config_path(flags, host)?;
+        let earlier = earlier.filter(|earlier| earlier.config_path == config_path);
+        let files = match earlier {
+            Some(earlier) => earlier.files.clone(),
+            None => read_files(flags, host)?,
+        };
+
+        let values = flags.values.iter().map(|(name, text)| (name.to_string(), text.clone()));
+        Ok(Sources {
+            dialect: flags.dialect,
+            flags: values.collect(),
+            environment: host.environment.clone(),
+            current_dir: host.current_dir.clone(),
+            config_path,
+            files,
+            started_files: earlier.and_then(|earlier| earlier.started_files.clone()),
+        })
+    }
+
+    /// Reads the files again for a reload, with the same flags and environment. Validates them like
+    /// `program_settings`, both for the running server and for its next start.
+    pub fn reread(&self) -> Result<Sources, ConfigError> {
+        let mut new = self.with_current_files()?;
+        new.for_restart().program_settings()?;
+
+        if new.needs_restart().is_empty() {
+            new.started_files = None;
+        } else {
+            new.program_settings()?;
+        }
+        Ok(new)
+    }
+
+    /// Like `reread`, but validates nothing, so that the caller can repair the files.
+    pub fn with_current_files(&self) -> Result<Sources, ConfigError> {
+        // A pipe would be empty by now, which would remove all devices.
+        if let Some(path) = &self.config_path {
+            drop_ins::reject_special_file(path)?;
+        }
+
+        let files = read_files(&self.flags(), &self.host()?)?;
+        let started_files = self.started_files.as_ref().unwrap_or(&self.files).clone();
+        Ok(Sources { files, started_files: Some(started_files), ..self.clone() })
+    }
+
+    /// Returns the sources that a server would have if it started with the same files.
+    pub fn for_restart(&self) -> Sources {
+        Sources { started_files: None, ..self.clone() }
+    }
+
+    /// Returns the keys that were edited since the start, and that a reload cannot change.
+    pub fn needs_restart(&self) -> Vec<&'static str> {
+        // `reread` has already reported invalid files.
+        let merged = self.host().and_then(|host| self.merge(&host));
+        merged.map(|(_, keys)| keys).unwrap_or_default()
+    }
+
+    /// Returns the names of the settings' environment variables that differ in `host`.
+    pub fn changed_variables(&self, host: &HostInfo) -> Vec<String> {
+        let names = KEYS.iter().flat_map(Key::names).map(Key::env_name);
+        names.filter(|name| self.environment.get(name) != host.environment.get(name)).collect()
+    }
+
+    pub fn has_same_files(&self, other: &Sources) -> bool {
+        self.files == other.files
+    }
+
+    /// Where the main config file is expected.
+    pub fn config_path(&self) -> Option<&Path> {
+        self.config_path.as_deref()
+    }
+
+    /// The path of `conf.d`, or `None` if this server reads no drop-ins.
+    pub fn drop_in_directory(&self) -> Option<PathBuf> {
+        drop_ins::directory_of(self.config_path()?)
+    }
+
+    /// Returns the content of one of the config files.
+    pub fn content(&self, path: &Path) -> Option<&[u8]> {
+        self.files.iter().find(|file| file.path == path).map(|file| file.content.as_slice())
+    }
+
+    pub fn largest_file(&self) -> Option<&Path> {
+        let files = self.files.iter().chain(self.started_files.iter().flatten());
+        files.max_by_key(|file| file.content.len()).map(|file| file.path.as_path())
+    }
+
+    /// Replaces, adds or removes a file in memory, so that an edit can be validated before it is
+    /// written. An added file comes last.
+    pub fn set_content(&mut self, path: &Path, content: Option<&[u8]>) {
+        let Some(content) = content.map(<[u8]>::to_vec) else {
+            return self.files.retain(|file| file.path != path);
+        };
+
+        match self.files.iter_mut().find(|file| file.path == path) {
+            Some(file) => file.content = content,
+            None => self.files.push(ConfigFile { path: path.to_owned(), content }),
+        }
+    }
+
+    /// Returns all settings of the server.
+    pub fn settings(&self) -> Result<Settings, ConfigError> {
+        let host = self.host()?;
+        let (mut raw, _) = self.merge(&host)?;
+        raw.add_profile(&host)?;
+
+        let (settings, _) = resolve::settings(&raw, &host)?;
+        Ok(settings)
+    }
+
+    /// Unlike `settings`, this reads no file that a setting names, such as a key or a board
+    /// profile. So it still succeeds after such a file has been damaged or deleted.
+    pub fn program_settings(&self) -> Result<ProgramSettings, ConfigError> {
+        let host = self.host()?;
+        let (raw, _) = self.merge(&host)?;
+        resolve::program_settings(&raw, &host)
+    }
+
+    /// Returns the config path if both sources have read it, but have found different content.
+    pub fn conflict_with(&self, other: &Sources) -> Option<&Path> {
+        let conflicts = self.config_path == other.config_path && self.files != other.files;
+        if conflicts { self.config_path.as_deref() } else { None }
+    }
+
+    /// Returns true if a restart would read the same configuration that is running.
+    pub fn is_up_to_date(&self) -> bool {
+        let Ok(host) = self.host() else { return false };
+        self.started_files.is_none()
+            && read_files(&self.flags(), &host).is_ok_and(|files| files == self.files)
+    }
+
+    pub(crate) fn files(&self) -> &[ConfigFile] {
+        &self.files
+    }
+
+    /// Returns the settings that are in effect, and the keys whose edits are not.
+    fn merge(&self, host: &HostInfo) -> Result<(RawSettings, Vec<&'static str>), ConfigError> {
+        let flags = self.flags();
+        let mut raw = RawSettings::merge(&flags, host, &self.files)?;
+
+        let reverted = match &self.started_files {
+            Some(files) => raw.revert_restart_keys(RawSettings::merge(&flags, host, files)?),
+            None => Vec::new(),
+        };
+        Ok((raw, reverted))
+    }
+
+    fn flags(&self) -> Flags {
+        let names = KEYS.iter().flat_map(Key::names);
+        Flags::from_pairs(names.map(|name| (name, self.flags.get(name).cloned())))
+            .with_dialect(self.dialect)
+    }
+
+    /// Describes this machine, with the server's environment and current directory.
+    fn host(&self) -> Result<HostInfo, ConfigError> {
+        Ok(HostInfo {
+            environment: self.environment.clone(),
+            current_dir: self.current_dir.clone(),
+            ..HostInfo::detect()?
+        })
+    }
+}
+
+/// Reads the config files. A missing main file is an error only if the user has named it.
+pub(crate) fn read_files(flags: &Flags, host: &HostInfo) -> Result<Vec<ConfigFile>, ConfigError> {
+    let Some(path) = raw::config_path(flags, host)? else { return Ok(Vec::new()) };
+
+    let is_explicit = RawSettings::from_flags_and_env(flags, host).contains_key("config-file");
+    read_with_drop_ins(path, if is_explicit { MainFile::Required } else { MainFile::Optional })
+}
+
+#[derive(PartialEq)]
+pub(crate) enum MainFile {
+    Required,
+    Optional,
+}
+
+pub(crate) fn read_with_drop_ins(
+    path: PathBuf,
+    main_file: MainFile,
+) -> Result<Vec<ConfigFile>, ConfigError> {
+    let mut files = Vec::new();
+
+    // A dangling link or an unreadable directory does not count as a missing file.
+    let is_missing = matches!(if_exists(fs::symlink_metadata(&path)), Ok(None));
+    if main_file == MainFile::Required || !is_missing {
+        files.push(ConfigFile::read(path.clone())?);
+    }
+
+    files.extend(drop_ins::read(&path)?);
+    Ok(files)
+}

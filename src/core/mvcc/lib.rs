@@ -1,0 +1,6 @@
+//! The data of one member: the MVCC store, and the watches and leases on its keys. This crate opens
+//! no sockets and starts no threads. It is internal, and its API may change at any time.
+
+pub mod lease;
+pub mod store;
+pub mod watch;

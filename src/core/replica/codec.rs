@@ -1,0 +1,309 @@
+//! The wire format of `PeerMessage`, which is `postcard(WireMessage)`.
+//!
+//! Most variants are sent unchanged. The exceptions are the two *link messages*: the leader's
+//! request to try some peers (`LinkTest`), and a member's list of the peers that it cannot reach
+//! (`LinkReport`). Both are sent as a response to request number 0, which no request has.
+//!
+//! ```text
+//! LinkReport   Response number 0: MemberTexts, with the reason for each broken link
+//! LinkTest     Response number 0: MemberTexts, not empty, with an empty text for each peer
+//! ```
+//!
+//! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor. Version 0.4
+//! sends and expects these encodings. It lacks two others (see `PeerMessage::downgrade_to_0_4`):
+//!
+//! - `LastSlice` adds the store's lineage to the last chunk of a transfer.
+//! - `Roles` has each member's role and reachability as fields. Version 0.4 uses `MemberTexts` with
+//!   sentences, such as `voter: not reached`.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
+use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
+
+use super::{
+    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage,
+    TransferSession,
+};
+use crate::autopilot::{Contact, RoleReason};
+use solder_raft::Envelope;
+
+/// No request has this number.
+const UNSOLICITED: u64 = 0;
+
+/// No store has this cursor.
+const VERIFYING: KeyRev = KeyRev::new(-1, 0);
+
+/// The order of variants and fields is part of the wire format, here and in the types of the
+/// fields. Add new ones at the end, and never reorder or reuse them.
+#[derive(Serialize, Deserialize)]
+enum WireMessage<'a> {
+    Raft(Cow<'a, Envelope>),
+    Transfer {
+        from: NodeId,
+        to: NodeId,
+        session: TransferSession,
+        message: Cow<'a, TransferMessage>,
+    },
+    Request {
+        from: NodeId,
+        to: NodeId,
+        number: u64,
+        request: Cow<'a, PeerRequest>,
+    },
+    Response {
+        from: NodeId,
+        to: NodeId,
+        number: u64,
+        response: Cow<'a, PeerResponse>,
+    },
+    Digest {
+        from: NodeId,
+        to: NodeId,
+        of: DigestScope,
+        hash: u32,
+    },
+    LastSlice {
+        from: NodeId,
+        to: NodeId,
+        session: TransferSession,
+        chunk: Box<Cow<'a, TransferChunk>>,
+        lineage: Lineage,
+    },
+}
+
+impl<'a> WireMessage<'a> {
+    fn new(message: &'a PeerMessage) -> Self {
+        match *message {
+            PeerMessage::Raft(ref envelope) => Self::Raft(Cow::Borrowed(envelope)),
+            PeerMessage::Transfer { from, to, session, ref message } => {
+                if let TransferMessage::Slice(chunk) = message
+                    && let Some(tail) = &chunk.tail
+                    && !tail.lineage.is_unknown()
+                {
+                    let chunk = Box::new(Cow::Borrowed(&**chunk));
+                    return Self::LastSlice {
+                        from,
+                        to,
+                        session,
+                        chunk,
+                        lineage: tail.lineage.clone(),
+                    };
+                }
+                Self::Transfer { from, to, session, message: encode_transfer(message) }
+            }
+            PeerMessage::Request { from, to, number, ref request } => {
+                Self::Request { from, to, number, request: Cow::Borrowed(request) }
+            }
+            PeerMessage::Response { from, to, number, ref response } => {
+                Self::Response { from, to, number, response: Cow::Borrowed(response) }
+            }
+            PeerMessage::LinkReport { from, to, ref broken } => {
+                encode_links(from, to, broken.iter().cloned())
+            }
+            PeerMessage::LinkTest { from, to, ref peers } => {
+                encode_links(from, to, peers.iter().map(|&id| (id, String::new())))
+            }
+            PeerMessage::Digest { from, to, of, hash } => Self::Digest { from, to, of, hash },
+        }
+    }
+
+    fn into_message(self) -> PeerMessage {
+        match self {
+            Self::Raft(envelope) => PeerMessage::Raft(envelope.into_owned()),
+            Self::Transfer { from, to, session, message } => PeerMessage::Transfer {
+                from,
+                to,
+                session,
+                message: decode_transfer(message.into_owned()),
+            },
+            Self::Request { from, to, number, request } => {
+                PeerMessage::Request { from, to, number, request: request.into_owned() }
+            }
+            Self::Response { from, to, number, response } => match response.into_owned() {
+                PeerResponse::MemberTexts(rows) if number == UNSOLICITED => {
+                    decode_links(from, to, rows)
+                }
+                PeerResponse::MemberTexts(rows) => {
+                    let response = PeerResponse::Roles(rows.into_iter().map(role_of_0_4).collect());
+                    PeerMessage::Response { from, to, number, response }
+                }
+                response => PeerMessage::Response { from, to, number, response },
+            },
+            Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
+            Self::LastSlice { from, to, session, chunk, lineage } => {
+                let mut chunk = Box::new(chunk.into_owned());
+                if let Some(tail) = &mut chunk.tail {
+                    tail.lineage = lineage;
+                }
+                PeerMessage::Transfer { from, to, session, message: TransferMessage::Slice(chunk) }
+            }
+        }
+    }
+}
+
+impl PeerMessage {
+    /// Removes what version 0.4 cannot decode.
+    pub fn downgrade_to_0_4(&mut self) {
+        match self {
+            PeerMessage::Transfer { message: TransferMessage::Slice(chunk), .. } => {
+                if let Some(tail) = &mut chunk.tail {
+                    tail.lineage = Lineage::default();
+                }
+            }
+            PeerMessage::Response { response, .. } => {
+                if let PeerResponse::Roles(roles) = response {
+                    let texts = roles.drain(..).map(|role| (role.id, role.text)).collect();
+                    *response = PeerResponse::MemberTexts(texts);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn encode_transfer(message: &TransferMessage) -> Cow<'_, TransferMessage> {
+    match message {
+        TransferMessage::Verifying => {
+            Cow::Owned(TransferMessage::Want { after: VERIFYING, committed: EntryId::default() })
+        }
+        message => Cow::Borrowed(message),
+    }
+}
+
+fn decode_transfer(message: TransferMessage) -> TransferMessage {
+    match message {
+        TransferMessage::Want { after: VERIFYING, .. } => TransferMessage::Verifying,
+        message => message,
+    }
+}
+
+fn encode_links<'a>(
+    from: NodeId,
+    to: NodeId,
+    links: impl Iterator<Item = (NodeId, String)>,
+) -> WireMessage<'a> {
+    let response = Cow::Owned(PeerResponse::MemberTexts(links.collect()));
+    WireMessage::Response { from, to, number: UNSOLICITED, response }
+}
+
+fn decode_links(from: NodeId, to: NodeId, rows: Vec<(NodeId, String)>) -> PeerMessage {
+    let is_test = !rows.is_empty() && rows.iter().all(|(_, text)| text.is_empty());
+    if is_test {
+        let peers = rows.iter().map(|(id, _)| *id).collect();
+        PeerMessage::LinkTest { from, to, peers }
+    } else {
+        PeerMessage::LinkReport { from, to, broken: rows }
+    }
+}
+
+/// Recovers the fields that version 0.4 sends only as the beginning of the text.
+fn role_of_0_4((id, text): (NodeId, String)) -> RoleReason {
+    let voter_state = text.strip_prefix("voter: ");
+    let is_voter = voter_state.is_some();
+
+    let contact = match voter_state.or_else(|| text.strip_prefix("learner: ")) {
+        Some(state) if state.starts_with(UNREACHABLE) => Contact::Unreachable,
+        Some(state) if state.starts_with(REACHABILITY_UNKNOWN) => Contact::Pending,
+        _ => Contact::Reachable,
+    };
+    RoleReason { id, is_voter, contact, text }
+}
+
+impl Serialize for PeerMessage {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        WireMessage::new(self).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for PeerMessage {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        WireMessage::deserialize(deserializer).map(WireMessage::into_message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FROM: NodeId = NodeId(1);
+    const TO: NodeId = NodeId(2);
+
+    #[track_caller]
+    fn assert_encoding(message: PeerMessage, bytes: &[u8]) {
+        assert_eq!(postcard::to_stdvec(&message).expect("writing to a Vec cannot fail"), bytes);
+
+        let decoded: PeerMessage = postcard::from_bytes(bytes).expect("a valid message");
+        assert_eq!(format!("{decoded:?}"), format!("{message:?}"));
+    }
+
+    #[test]
+    fn link_messages_are_sent_as_unsolicited_responses() {
+        // Response, from, to, number, MemberTexts, the number of rows, then each ID and text.
+        let report = |broken| PeerMessage::LinkReport { from: FROM, to: TO, broken };
+        assert_encoding(report(vec![]), &[3, 1, 2, 0, 4, 0]);
+        assert_encoding(report(vec![(NodeId(7), "x".into())]), &[3, 1, 2, 0, 4, 1, 7, 1, b'x']);
+
+        let test = PeerMessage::LinkTest { from: FROM, to: TO, peers: vec![NodeId(7), NodeId(8)] };
+        assert_encoding(test, &[3, 1, 2, 0, 4, 2, 7, 0, 8, 0]);
+    }
+
+    #[test]
+    fn a_role_does_not_depend_on_its_text() {
+        let role = RoleReason {
+            id: NodeId(7),
+            is_voter: true,
+            contact: Contact::Unreachable,
+            text: "x".into(),
+        };
+        let response = PeerResponse::Roles(vec![role]);
+        let message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
+        assert_encoding(message, &[3, 1, 2, 9, 11, 1, 7, 1, 2, 1, b'x']);
+    }
+
+    #[test]
+    fn version_0_4_exchanges_roles_as_sentences() {
+        let id = NodeId(7);
+        let cases = [
+            (RoleReason::without_autopilot(id, true, true), "voter: responding"),
+            (RoleReason::without_autopilot(id, false, false), "learner: not reached"),
+            (RoleReason::pending(id, true), "voter: no answer yet: the leader was just elected"),
+        ];
+
+        for (reason, text) in cases {
+            let response = PeerResponse::Roles(vec![reason]);
+            let mut message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
+            let head = [3, 1, 2, 9, 4, 1, 7, text.len() as u8];
+            let bytes = [&head, text.as_bytes()].concat();
+
+            let received: PeerMessage = postcard::from_bytes(&bytes).expect("a valid message");
+            assert_eq!(format!("{received:?}"), format!("{message:?}"));
+
+            message.downgrade_to_0_4();
+            assert_eq!(postcard::to_stdvec(&message), Ok(bytes));
+        }
+    }
+
+    #[test]
+    fn other_messages_keep_their_encoding() {
+        let session = TransferSession(9);
+        let message = TransferMessage::Done;
+        assert_encoding(
+            PeerMessage::Transfer { from: FROM, to: TO, session, message },
+            &[1, 1, 2, 9, 3],
+        );
+
+        let request = PeerRequest::Roles;
+        assert_encoding(
+            PeerMessage::Request { from: FROM, to: TO, number: 9, request },
+            &[2, 1, 2, 9, 3],
+        );
+
+        let of = DigestScope::Applied(EntryId::new(5, 6));
+        assert_encoding(
+            PeerMessage::Digest { from: FROM, to: TO, of, hash: 9 },
+            &[4, 1, 2, 0, 5, 6, 9],
+        );
+    }
+}

@@ -1,0 +1,491 @@
+//! This server's view of the devices of all boards. Its own devices come from the agent, and all
+//! others from the keys.
+//!
+//! ```text
+//!   keys below devices/  --.
+//!   this board's agent   --+--> registry --> subscribers: the web UI, MQTT, the pigpio server
+//!   is there a leader?   --'             \-> `read`: CLI commands
+//! ```
+//!
+//! While there are no subscribers, the view caches nothing and runs no watch.
+//!
+//! The *registry* combines keys and reports into one state per device. `is_current` means that this
+//! server receives and applies the cluster's changes.
+
+use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use async_io::Timer;
+use futures_lite::future::or;
+use smol::channel::Receiver;
+use solder_base::budget::Budget;
+use solder_base::key_limits::KeyProblem;
+use solder_base::signal::{Signal, returning, within};
+use solder_base::time_slice::TimeSlice;
+use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
+use solder_cluster::member::Cluster;
+use solder_device_logic::{ChangeSet, DEVICES, DeviceRegistry, KeyRow, Report};
+use solder_mvcc::store::RevRecord;
+
+use super::gateway::CommandLease;
+use super::handle::AgentHandle;
+use super::history::HistoryRecorder;
+use super::key_reader::{KeyReader, key_row};
+use super::report_checks;
+
+/// The pause after the keys could not be read.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a new subscriber waits for the first read of all devices.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A handle to the view that all parts of the server share.
+#[derive(Clone)]
+pub struct View(pub(super) Rc<ViewState>);
+
+pub(super) struct ViewState {
+    cluster: Cluster,
+    agent: OnceCell<AgentHandle>,
+    history: HistoryRecorder,
+    /// The cached registry. `None` before the first read, and while there are no subscribers.
+    registry: RefCell<Option<DeviceRegistry>>,
+    subscribers: RefCell<Vec<Weak<PendingChanges>>>,
+    /// Raised when a subscriber is added or dropped, or when the agent is set.
+    wake: Signal,
+    /// Callers of `read_own` take turns, or the agent could build a registry for each at once.
+    own_turn: Rc<Budget>,
+    /// The newest lease for commands to other boards.
+    pub(super) command_lease: Cell<Option<CommandLease>>,
+}
+
+/// The facts about the cluster that the cached registry reflects.
+struct ClusterFacts {
+    is_current: bool,
+    members: BTreeMap<NodeId, String>,
+    offline: BTreeSet<NodeId>,
+    alarm: Option<AlarmKind>,
+}
+
+impl ClusterFacts {
+    fn read(cluster: &Cluster) -> ClusterFacts {
+        ClusterFacts {
+            is_current: cluster.is_current(),
+            members: cluster.named_members(),
+            offline: offline_members(cluster),
+            alarm: cluster.alarm(),
+        }
+    }
+
+    /// Waits until one of the facts is no longer true.
+    async fn outdated(&self, cluster: &Cluster) {
+        let quorum_changed = cluster.wait_current(!self.is_current);
+        let members_changed = cluster.members_changed(&self.members);
+        let alarm_changed = cluster.alarm_changed(self.alarm);
+        let offline_changed = cluster.wait_on_ticks(|| offline_members(cluster) != self.offline);
+        or(or(quorum_changed, members_changed), or(alarm_changed, offline_changed)).await;
+    }
+}
+
+/// A board's devices outlast a short absence, so that a Wi-Fi gap does not make commands fail.
+fn offline_members(cluster: &Cluster) -> BTreeSet<NodeId> {
+    cluster.absent_for(cluster.liveness_times().grace)
+}
+
+/// A reason to update the cached registry.
+enum CacheUpdate {
+    /// The watch has delivered changed keys.
+    Keys(Vec<KeyRow>),
+    /// The agent, the cluster or the subscribers have changed. These are the agent's reports.
+    Refresh(BTreeMap<String, Report>),
+}
+
+/// The changes that a subscriber has not consumed yet.
+#[derive(Default)]
+struct PendingChanges {
+    changed: RefCell<ChangeSet>,
+    /// `Subscription::changed` has returned an empty batch, which it does at most once.
+    has_first_batch: Cell<bool>,
+    signal: Signal,
+}
+
+impl View {
+    pub fn new(cluster: Cluster, history: HistoryRecorder) -> View {
+        View(Rc::new(ViewState {
+            cluster,
+            agent: OnceCell::new(),
+            history,
+            registry: RefCell::default(),
+            subscribers: RefCell::default(),
+            wake: Signal::new(),
+            own_turn: Budget::new(1),
+            command_lease: Cell::new(None),
+        }))
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        &self.0.cluster
+    }
+
+    pub fn agent(&self) -> Option<&AgentHandle> {
+        self.0.agent.get()
+    }
+
+    /// Sets the agent of this board's devices, for all clones. A server has at most one agent.
+    pub fn set_agent(&self, agent: AgentHandle) {
+        report_checks::serve(self.cluster(), agent.clone());
+        let is_first = self.0.agent.set(agent).is_ok();
+        assert!(is_first, "the view already has an agent");
+
+        // The cache has taken this board's devices from their keys.
+        self.0.registry.take();
+        self.0.wake.notify();
+    }
+
+    /// The history of this board's own devices.
+    pub fn history(&self) -> &HistoryRecorder {
+        &self.0.history
+    }
+
+    /// Returns this board's own devices, without their labels. It needs neither the store nor the
+    /// cluster.
+    pub async fn read_own(&self) -> DeviceRegistry {
+        let Some(agent) = self.agent() else { return DeviceRegistry::default() };
+        let _turn = self.0.own_turn.acquire(1).await;
+        agent.call(|agent, now| agent.controller.own_registry(now)).await.unwrap_or_default()
+    }
+
+    /// Reads the devices from this server's own store, which may be out of date.
+    pub async fn read_stale(&self) -> Result<DeviceRegistry, Error> {
+        let (registry, _) = self.read_stale_with_problems().await?;
+        Ok(registry)
+    }
+
+    /// Like `read_stale`, but also returns the keys that cannot be used.
+    pub async fn read_stale_with_problems(
+        &self,
+    ) -> Result<(DeviceRegistry, Vec<KeyProblem>), Error> {
+        self.read_local(self.0.cluster.is_current()).await
+    }
+
+    /// Like `read_stale`, but reads only the keys of these boards, and omits the last seen states
+    /// of offline devices.
+    pub async fn read_boards(
+        &self,
+        boards: impl IntoIterator<Item = &str>,
+    ) -> Result<DeviceRegistry, Error> {
+        let mut rows = Vec::new();
+        for board in boards {
+            rows.extend(self.read_board_keys(board).await?);
+        }
+        Ok(self.build_registry(rows, None, self.cluster().is_current()).await)
+    }
+
+    /// Reads a board's list, and the keys of its devices, from this server's own store.
+    async fn read_board_keys(&self, board: &str) -> Result<Vec<RevRecord>, Error> {
+        let list_key = format!("{DEVICES}{board}");
+        let device_prefix = format!("{list_key}/");
+
+        // One range is faster than two, but it also covers names such as `hall-2` after `hall`.
+        let range = KeyRange {
+            key: list_key.as_bytes().into(),
+            ..KeyRange::prefix(device_prefix.as_bytes())
+        };
+        let is_of_board =
+            |key: &[u8]| key == list_key.as_bytes() || key.starts_with(device_prefix.as_bytes());
+
+        KeyReader::new(self.cluster()).read(range, is_of_board).await
+    }
+
+    /// Reads the devices linearizably, so the result includes every change that was acknowledged
+    /// before the call.
+    ///
+    /// If this server is cut off from the cluster, its own devices are still current. All others
+    /// have their last known state.
+    pub async fn read(&self) -> Result<DeviceRegistry, Error> {
+        let cluster = &self.0.cluster;
+        let is_current = cluster.is_current()
+            && within(cluster.call_timeouts().quorum, cluster.read_barrier()).await == Some(Ok(()));
+        let (registry, _) = self.read_local(is_current).await?;
+        Ok(registry)
+    }
+
+    async fn read_local(
+        &self,
+        is_current: bool,
+    ) -> Result<(DeviceRegistry, Vec<KeyProblem>), Error> {
+        let mut reader = KeyReader::new(self.cluster());
+        let rows = reader.read_all(|_| true).await?;
+        let cached = self.0.registry.borrow().clone();
+        Ok((self.build_registry(rows, cached, is_current).await, reader.problems()))
+    }
+
+    /// Builds a registry from the keys and this board's agent. `cached` is the cached registry,
+    /// which supplies the last seen state of boards that have gone offline.
+    async fn build_registry(
+        &self,
+        rows: Vec<RevRecord>,
+        cached: Option<DeviceRegistry>,
+        is_current: bool,
+    ) -> DeviceRegistry {
+        let mut registry = match cached {
+            Some(cached) => cached.reset(),
+            None if self.agent().is_some() => DeviceRegistry::new(Some(&self.cluster().name())),
+            None => DeviceRegistry::new(None),
+        };
+        let mut slice = TimeSlice::start();
+        for record in rows {
+            registry.apply(&key_row(record));
+            slice.yield_if_over().await;
+        }
+
+        if is_current && registry.boards().any(|(board, _)| !registry.is_local(board)) {
+            self.cluster().refresh_absences().await;
+        }
+
+        let reports = self.local_reports().await;
+        self.refresh(&mut registry, reports, is_current);
+        registry
+    }
+
+    async fn local_reports(&self) -> BTreeMap<String, Report> {
+        match self.agent() {
+            Some(agent) => agent.reports().await,
+            None => BTreeMap::new(),
+        }
+    }
+
+    /// Applies everything that does not come from keys.
+    fn refresh(
+        &self,
+        registry: &mut DeviceRegistry,
+        reports: BTreeMap<String, Report>,
+        is_current: bool,
+    ) {
+        let members = self.0.cluster.named_members().into_iter();
+        registry.set_local_reports(reports);
+        registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
+        registry.set_cut_off(!is_current);
+        registry
+            .set_offline(offline_members(self.cluster()).iter().map(NodeId::to_string).collect());
+        registry.set_alarm(self.0.cluster.alarm());
+    }
+
+    /// Subscribes to all changes from now on. The first batch of changes includes all devices.
+    pub fn subscribe(&self) -> Subscription {
+        let pending = Rc::new(PendingChanges::default());
+        if let Some(registry) = &*self.0.registry.borrow() {
+            *pending.changed.borrow_mut() = all_changed(registry);
+            pending.signal.notify();
+        }
+
+        self.0.subscribers.borrow_mut().push(Rc::downgrade(&pending));
+        self.0.wake.notify();
+        Subscription { view: self.clone(), pending }
+    }
+
+    /// Serves subscribers until it is dropped.
+    pub async fn run(self) {
+        loop {
+            while !self.has_subscribers() {
+                self.0.registry.take();
+                self.0.wake.notified().await;
+            }
+
+            if let Err(error) = or(self.serve(), self.follow_absences()).await {
+                log::debug!("cannot watch the cluster's devices: {error}");
+                within(RETRY_INTERVAL, self.serve_without_store()).await;
+            }
+        }
+    }
+
+    /// Keeps this board's own devices current in the cache, and marks all others as out of date.
+    async fn serve_without_store(&self) {
+        let agent_changes = self.subscribe_to_agent().await;
+        loop {
+            let reports = self.local_reports().await;
+            if let Some(registry) = self.0.registry.borrow_mut().as_mut() {
+                let is_current = false;
+                self.refresh(registry, reports, is_current);
+                let changed = registry.take_changed();
+                if !changed.is_empty() {
+                    self.notify(&changed);
+                }
+            }
+            agent_changed(agent_changes.as_ref()).await;
+        }
+    }
+
+    async fn subscribe_to_agent(&self) -> Option<Receiver<()>> {
+        Some(self.agent()?.subscribe().await)
+    }
+
+    /// Keeps asking the leader which boards are offline. It never returns.
+    async fn follow_absences(&self) -> Result<(), Error> {
+        loop {
+            Timer::after(self.cluster().liveness_times().check_interval).await;
+            self.cluster().refresh_absences().await;
+        }
+    }
+
+    /// Forgets the subscribers that have been dropped, and returns whether any remain.
+    fn has_subscribers(&self) -> bool {
+        let mut subscribers = self.0.subscribers.borrow_mut();
+        subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        !subscribers.is_empty()
+    }
+
+    /// Keeps the cache current. Returns when the last subscriber is dropped, or when all keys must
+    /// be read again.
+    async fn serve(&self) -> Result<(), Error> {
+        let cluster = self.cluster();
+        cluster.wait_replayed().await;
+
+        let agent_changes = self.subscribe_to_agent().await;
+        let mut reader = KeyReader::new(cluster);
+        let rows = reader.read_all(|_| true).await?;
+        let mut watch = reader.watch()?;
+        let mut facts = self.load_cache(rows).await;
+
+        loop {
+            let keys_changed = async { Some(watch.next().await) };
+            let needs_refresh = or(
+                agent_changed(agent_changes.as_ref()),
+                or(facts.outdated(cluster), self.0.wake.notified()),
+            );
+            let message = or(keys_changed, returning(needs_refresh, None)).await;
+            let update = match message {
+                Some(changes) => {
+                    let Some(rows) = changes? else { return Ok(()) };
+                    CacheUpdate::Keys(rows)
+                }
+                None => CacheUpdate::Refresh(self.local_reports().await),
+            };
+
+            if !self.has_subscribers() {
+                *self.0.registry.borrow_mut() = None;
+                return Ok(());
+            }
+
+            let has_new_agent = agent_changes.is_none() && self.agent().is_some();
+            if has_new_agent {
+                return Ok(());
+            }
+
+            let Some(changed) = self.update_cache(update, &mut facts) else { return Ok(()) };
+            if !changed.is_empty() {
+                self.notify(&changed);
+            }
+        }
+    }
+
+    /// Rebuilds the cache from all keys, and notifies the subscribers of all devices.
+    async fn load_cache(&self, rows: Vec<RevRecord>) -> ClusterFacts {
+        let is_current = self.cluster().is_current();
+        let cached = self.0.registry.take();
+        // Some of the cached devices may no longer exist.
+        let mut changed = cached.as_ref().map(all_changed).unwrap_or_default();
+        let mut registry = self.build_registry(rows, cached, is_current).await;
+        let facts = ClusterFacts { is_current, ..ClusterFacts::read(self.cluster()) };
+
+        // Everything counts as changed, so discard the registry's own record of changes.
+        registry.take_changed();
+        changed.merge(all_changed(&registry));
+        *self.0.registry.borrow_mut() = Some(registry);
+        self.notify(&changed);
+
+        facts
+    }
+
+    /// Returns what the update has changed, or `None` if all keys must be read again.
+    fn update_cache(&self, update: CacheUpdate, facts: &mut ClusterFacts) -> Option<ChangeSet> {
+        let mut cache = self.0.registry.borrow_mut();
+        let registry = cache.as_mut()?;
+
+        match update {
+            CacheUpdate::Keys(rows) => {
+                for row in &rows {
+                    registry.apply(row);
+                }
+            }
+            CacheUpdate::Refresh(reports) => {
+                *facts = ClusterFacts::read(self.cluster());
+                self.refresh(registry, reports, facts.is_current);
+            }
+        }
+        Some(registry.take_changed())
+    }
+
+    fn notify(&self, changed: &ChangeSet) {
+        for subscriber in self.0.subscribers.borrow().iter().filter_map(Weak::upgrade) {
+            subscriber.changed.borrow_mut().merge(changed.clone());
+            subscriber.signal.notify();
+        }
+    }
+}
+
+/// Waits for a change of this board's devices, or forever if no agent is running.
+async fn agent_changed(changes: Option<&Receiver<()>>) {
+    let Some(changes) = changes else { return pending().await };
+    let has_stopped = changes.recv().await.is_err();
+    if has_stopped {
+        pending().await
+    }
+}
+
+fn all_changed(registry: &DeviceRegistry) -> ChangeSet {
+    ChangeSet {
+        devices: registry.devices().map(|(name, _)| name).collect(),
+        boards: registry.boards().map(|(name, _)| name.to_owned()).collect(),
+    }
+}
+
+/// A subscription to device changes. Dropping it unsubscribes.
+pub struct Subscription {
+    view: View,
+    pending: Rc<PendingChanges>,
+}
+
+impl Subscription {
+    /// Waits until something has changed since the last call. Cancel-safe.
+    pub async fn changed(&mut self) -> ChangeSet {
+        loop {
+            self.pending.signal.notified().await;
+            let changed = self.take_changes();
+            if !changed.is_empty() {
+                return changed;
+            }
+
+            // Return one empty batch, so that the caller does not wait if there are no devices.
+            if !self.pending.has_first_batch.get() {
+                self.pending.has_first_batch.set(true);
+                return changed;
+            }
+        }
+    }
+
+    /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the
+    /// caller can still report why.
+    pub async fn loaded(&mut self) -> ChangeSet {
+        within(LOAD_TIMEOUT, self.changed()).await.unwrap_or_default()
+    }
+
+    /// What has changed since the last call.
+    pub fn take_changes(&self) -> ChangeSet {
+        self.pending.changed.take()
+    }
+
+    /// Borrows the current registry, or returns `None` before the first read. Do not hold the
+    /// borrow across an `await`.
+    pub fn registry(&self) -> Option<Ref<'_, DeviceRegistry>> {
+        Ref::filter_map(self.view.0.registry.borrow(), Option::as_ref).ok()
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.view.0.wake.notify();
+    }
+}
