@@ -15,7 +15,7 @@ use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
 use solder_process::{CliError, store};
-use solder_services::TASK_ERRORS_PREFIX;
+use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 const TTL_S: i64 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(5);

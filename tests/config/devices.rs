@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use solder_device_agent::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource};
 use solder_device_logic::{Failsafe, Level, OutputRules};
+use solder_device_runtime::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource};
 use test_support::golden;
 
 use super::{ConfigFile, error_for_flags, settings_for_flags};

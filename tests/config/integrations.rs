@@ -4,7 +4,7 @@
 //! address that other machines can reach needs `--pigpio-allow`. `ADDRESS=BOARD` serves the pins of
 //! another board.
 
-use solder_device_agent::mqtt::Tls;
+use solder_device_runtime::mqtt::Tls;
 use test_support::{assert_contains, golden};
 
 use super::{check_config_report, error_for_flags, settings_for_flags};

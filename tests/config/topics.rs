@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use solder_device_agent::DeviceConfig;
-use solder_device_agent::mqtt::MqttInputKind;
+use solder_device_runtime::DeviceConfig;
+use solder_device_runtime::mqtt::MqttInputKind;
 use test_support::golden;
 
 use super::ConfigFile;

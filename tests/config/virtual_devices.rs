@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use solder_device_agent::{DeviceConfig, HardwareKind};
 use solder_device_logic::controller::NumberSpec;
 use solder_device_logic::{Number, NumberRange};
+use solder_device_runtime::{DeviceConfig, HardwareKind};
 use test_support::golden;
 
 use super::ConfigFile;

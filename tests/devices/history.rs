@@ -1,6 +1,6 @@
 //! Tests that `gpio history` explains why an output was on or off.
 
-use solder_device_agent::{DeviceHistory, StateChange, import_history};
+use solder_device_runtime::{DeviceHistory, StateChange, import_history};
 use test_support::assert_contains;
 
 use super::fixture::server::{DeviceServer, NOON};

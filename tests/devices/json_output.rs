@@ -10,7 +10,7 @@ use std::fs;
 
 use serde_json::json;
 use solder_base::logging::now_s;
-use solder_device_agent::{DeviceHistory, Sample, import_history};
+use solder_device_runtime::{DeviceHistory, Sample, import_history};
 use test_support::program::write_script;
 use test_support::wait::{self, TIMEOUT};
 use test_support::{Server, assert_contains, assert_fields, require};

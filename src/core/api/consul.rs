@@ -1,15 +1,15 @@
 //! `/v1`: Consul's discovery API. This file authorizes requests and sends responses. The calls
-//! themselves are in `solder_services::consul`.
+//! themselves are in `solder_service_runtime::consul`.
 
 use futures_lite::future;
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 use solder_cluster::member::{Cluster, MemberInfo};
 use solder_http::{Closed, Exchange, ResponseHead};
-use solder_services::consul::{
+use solder_service_runtime::consul::{
     Body, Boxed, Consul, ConsulError, Membership, Outcome, Reply, Request, Response,
 };
-use solder_services::{DrainError, ServiceError, Status};
+use solder_service_runtime::{DrainError, ServiceError, Status};
 
 use crate::Api;
 use crate::auth::Caller;

@@ -88,7 +88,7 @@ use solder_base::types::{Error, KeyRange, LeaseId, RangeRequest, Revision, limit
 use solder_client::rpc;
 use solder_cluster::member::{self, Member};
 use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
-use solder_services::{Catalog, ServicesHandle};
+use solder_service_runtime::{Catalog, ServicesHandle};
 
 use self::auth::{Caller, PasswordChecker, reject_access_token, send_unauthorized};
 pub use self::board_call_handlers::serve_board_calls;
@@ -220,7 +220,7 @@ pub struct ApiState {
     anonymous_machines: AnonymousMachines,
     services: Option<ServicesHandle>,
     catalog: Rc<Catalog>,
-    consul: solder_services::consul::Cache,
+    consul: solder_service_runtime::consul::Cache,
     /// Raised after each request to Consul's API.
     pub consul_served: Rc<Signal>,
     devices: Option<devices::View>,
@@ -285,7 +285,7 @@ impl Api {
             anonymous_machines: AnonymousMachines::default(),
             services: None,
             catalog: Rc::new(Catalog::new(member::Cluster::new(&member))),
-            consul: solder_services::consul::Cache::default(),
+            consul: solder_service_runtime::consul::Cache::default(),
             consul_served: Rc::default(),
             devices: None,
             overview: overview::OverviewState::default(),

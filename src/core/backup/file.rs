@@ -11,7 +11,7 @@ use solder_process::{CliError, CliResult, ErrorCode, progress};
 use solder_replica::snapshot::{
     self, BlockReader, BlockSource as _, RestoreReport, SnapshotError, SnapshotExtract,
 };
-use solder_services::SERVICES_PREFIX;
+use solder_service_runtime::SERVICES_PREFIX;
 
 use crate::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use crate::{board_part, data_dir, rotation};

@@ -20,7 +20,7 @@ use solder_cluster::startup::{self, Predecessor, Recovery};
 use solder_config::{Settings, member_options};
 use solder_process::systemd::Unit;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_services::{SERVICES_PREFIX, parse_instance_key};
+use solder_service_runtime::{SERVICES_PREFIX, parse_instance_key};
 
 use crate::data_dir::{self, Replacement};
 use crate::revision;

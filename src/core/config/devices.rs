@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use solder_base::input;
-use solder_device_agent::pigpio::{PigpioSettings, double_inversion_warning};
-use solder_device_agent::{
+use solder_device_logic::{Interlock, Level, Location};
+use solder_device_runtime::pigpio::{PigpioSettings, double_inversion_warning};
+use solder_device_runtime::{
     DeviceConfig, DeviceCounts, DeviceSettings, GpioBackend, HardwareKind, parse_line_name,
 };
-use solder_device_logic::{Interlock, Level, Location};
 
 use crate::device_table::{self, DeviceTableError};
 use crate::error::{ConfigError, ValueError};

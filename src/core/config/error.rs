@@ -14,7 +14,7 @@ use solder_base::types;
 use solder_cluster::join::JoinUrlError;
 use solder_device_logic::{ActionError, LocationError};
 use solder_programs::ParseProgramError;
-use solder_services::{DefinitionError, ParseNetworkError};
+use solder_service_runtime::{DefinitionError, ParseNetworkError};
 
 use crate::authentication::TokenOptionError;
 use crate::definitions::Definition;
@@ -292,7 +292,7 @@ pub enum ValueError {
     InvalidPwmChannel { text: String },
     #[cfg(feature = "gpio")]
     #[error(transparent)]
-    LineName(#[from] solder_device_agent::NameError),
+    LineName(#[from] solder_device_runtime::NameError),
     #[error(transparent)]
     Level(#[from] ActionError),
     #[error(transparent)]

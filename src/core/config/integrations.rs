@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use solder_base::input;
-use solder_device_agent::mqtt::{Broker, Tls};
-use solder_device_agent::pigpio::PigpioSettings;
+use solder_device_runtime::mqtt::{Broker, Tls};
+use solder_device_runtime::pigpio::PigpioSettings;
 
 use crate::error::{ConfigError, ValueError};
 use crate::reader::SettingsReader;

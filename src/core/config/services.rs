@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use solder_base::input;
-use solder_services::{CatalogBudget, IpNetwork, KEYS, Service, ServiceSettings};
+use solder_service_runtime::{CatalogBudget, IpNetwork, KEYS, Service, ServiceSettings};
 
 use crate::error::{ConfigError, TableError, ValueError};
 use crate::file::{FileEntry, Section, TableKind};

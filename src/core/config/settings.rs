@@ -14,10 +14,10 @@ use solder_cluster::auth;
 use solder_cluster::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_cluster::join::JoinUrl;
 #[cfg(feature = "gpio")]
-use solder_device_agent::{DeviceSettings, mqtt::Broker, pigpio::PigpioSettings};
+use solder_device_runtime::{DeviceSettings, mqtt::Broker, pigpio::PigpioSettings};
 use solder_peer::{PeerUrl, Tls};
 use solder_programs::Program;
-use solder_services::ServiceSettings;
+use solder_service_runtime::ServiceSettings;
 
 use crate::{Dialect, SettingLocation};
 

@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::system::if_exists;
 #[cfg(feature = "gpio")]
-use solder_device_agent::DeviceSettings;
+use solder_device_runtime::DeviceSettings;
 use solder_programs::Program;
-use solder_services::ServiceSettings;
+use solder_service_runtime::ServiceSettings;
 
 use crate::error::ConfigError;
 use crate::file::{self, FileEntry};

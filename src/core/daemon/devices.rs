@@ -17,11 +17,11 @@ use solder_base::blocking::unblock;
 use solder_base::system::listen_freebind;
 use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
-use solder_device_agent::pigpio::{self, PinBackend, RemoteBoard};
-use solder_device_agent::{
+use solder_device_logic::Level;
+use solder_device_runtime::pigpio::{self, PinBackend, RemoteBoard};
+use solder_device_runtime::{
     AgentHandle, DeviceChanges, DeviceSettings, HardwareError, HistoryRecorder, Marker, View,
 };
-use solder_device_logic::Level;
 
 use super::Executor;
 use super::error::ServeError;
@@ -34,7 +34,7 @@ pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
     let Some(local) = settings.devices.clone() else { return true };
     let data_dir = settings.data_dir.clone();
     let results =
-        unblock(move || solder_device_agent::drive_to_safe_levels(&local, &data_dir)).await;
+        unblock(move || solder_device_runtime::drive_to_safe_levels(&local, &data_dir)).await;
 
     log_safe_levels(&results);
     results.iter().all(|(_, result)| result.is_ok())
@@ -53,7 +53,7 @@ fn log_safe_levels(results: &[(String, Result<Level, HardwareError>)]) {
 pub(super) fn abandoned_outputs(settings: &Settings) -> Vec<(String, PathBuf)> {
     let mut outputs = Vec::new();
     for name in
-        solder_device_agent::find_abandoned_outputs(settings.devices.as_ref(), &settings.data_dir)
+        solder_device_runtime::find_abandoned_outputs(settings.devices.as_ref(), &settings.data_dir)
     {
         let marker = Marker::left_on(&settings.data_dir, &name);
         outputs.push((name, marker.path()));
@@ -137,7 +137,7 @@ impl DeviceTasks {
             None => {
                 started.cleanup = Some(
                     executor
-                        .spawn(solder_device_agent::delete_published_keys(cluster).boxed_local()),
+                        .spawn(solder_device_runtime::delete_published_keys(cluster).boxed_local()),
                 )
             }
         }
@@ -158,7 +158,7 @@ impl DeviceTasks {
         let cluster = self.view.cluster().clone();
         let history = self.view.history().clone();
         let (agent, requests) = AgentHandle::new(local.report_bytes_per_day);
-        let serving = solder_device_agent::run(
+        let serving = solder_device_runtime::run(
             cluster,
             local,
             data_dir.to_owned(),
@@ -263,7 +263,7 @@ impl DeviceTasks {
         }
 
         let data_dir = settings.data_dir.clone();
-        let drive = move || solder_device_agent::drive_plain_to_safe_levels(&local, &data_dir);
+        let drive = move || solder_device_runtime::drive_plain_to_safe_levels(&local, &data_dir);
         log_safe_levels(&unblock(drive).await);
     }
 }

@@ -14,7 +14,7 @@ use solder_cluster::remedy::{self, Card, Responders};
 use solder_cluster::startup::BootstrapError;
 use solder_http::BindError;
 use solder_peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
-use solder_services::dns::DnsBindError;
+use solder_service_runtime::dns::DnsBindError;
 
 use super::etcd_guard::EtcdGuardError;
 

@@ -17,7 +17,7 @@ use solder_cluster::member::{Cluster, Member};
 use solder_config::{ListenUrl, Settings};
 use solder_http::{HttpServer, Listener};
 use solder_mdns::Announcer;
-use solder_services::dns::DnsSockets;
+use solder_service_runtime::dns::DnsSockets;
 
 use super::alerts::AlertTask;
 use super::devices::{DeviceTasks, PigpioSockets};

@@ -7,8 +7,8 @@ use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 use solder_config::Settings;
-use solder_device_agent::View;
-use solder_device_agent::mqtt::{self, Broker, MqttInputs, Tls};
+use solder_device_runtime::View;
+use solder_device_runtime::mqtt::{self, Broker, MqttInputs, Tls};
 
 use super::Executor;
 

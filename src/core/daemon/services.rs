@@ -9,8 +9,8 @@ use solder_api::Api;
 use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
 use solder_mdns::Announcer;
-use solder_services::dns::{self, DnsSockets};
-use solder_services::{Catalog, HealthyNames, ServicesHandle};
+use solder_service_runtime::dns::{self, DnsSockets};
+use solder_service_runtime::{Catalog, HealthyNames, ServicesHandle};
 
 use super::Executor;
 use super::error::ServeError;
@@ -59,7 +59,7 @@ impl ServiceTasks {
         let data_dir = settings.data_dir.clone();
         let config = settings.services.clone();
         let serving =
-            solder_services::run(cluster.clone(), config, data_dir, requests, names.clone());
+            solder_service_runtime::run(cluster.clone(), config, data_dir, requests, names.clone());
         let mut tasks = vec![executor.spawn(serving.boxed_local())];
 
         let catalog = api.catalog().clone();
@@ -73,7 +73,7 @@ impl ServiceTasks {
             let cluster = cluster.clone();
             let catalog = catalog.clone();
             let announcing = async move {
-                solder_services::announce(&cluster, &catalog, &names, &announcer).await
+                solder_service_runtime::announce(&cluster, &catalog, &names, &announcer).await
             };
             tasks.push(executor.spawn(announcing.boxed_local()));
         }

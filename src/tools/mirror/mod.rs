@@ -44,7 +44,7 @@ use solder_cluster::auth::MIRROR_PREFIX;
 use solder_process::backoff::{Backoff, RECONNECT};
 use solder_process::{CliError, CliResult, ErrorCode, child, go};
 use solder_programs::alert::ALERTS;
-use solder_services::TASK_ERRORS_PREFIX;
+use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};

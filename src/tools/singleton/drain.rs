@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::signal::within;
-use solder_services::SingletonState;
+use solder_service_runtime::SingletonState;
 
 use super::release::REQUEST_TIMEOUT;
 use super::run::Singleton;

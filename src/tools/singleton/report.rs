@@ -11,7 +11,7 @@ use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{DeleteRangeRequest, PutRequest};
 use solder_process::store;
-use solder_services::{Instance, SingletonHolder, SingletonKeys};
+use solder_service_runtime::{Instance, SingletonHolder, SingletonKeys};
 
 const NO_LEASE: i64 = 0;
 

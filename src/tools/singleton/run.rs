@@ -20,7 +20,7 @@ use solder_base::signal::{returning, within};
 use solder_client::client::{Client, Turn};
 use solder_client::rpc::KeyValue;
 use solder_process::child;
-use solder_services::SingletonKeys;
+use solder_service_runtime::SingletonKeys;
 
 use super::Connect;
 use super::error::{Result, SingletonError};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use solder_base::input;
 use solder_base::system::if_exists;
 use solder_client::client::Client;
-use solder_services::{DefinitionError, Probe};
+use solder_service_runtime::{DefinitionError, Probe};
 
 use super::error::{Result, SingletonError};
 use super::holder::{CheckLimits, Limits};

@@ -13,7 +13,7 @@ use async_io::Timer;
 use solder_base::dbus::{self, Body, Bus, Message, Method};
 use solder_base::signal::within;
 use solder_base::system::{sync_directory, write_atomic};
-use solder_services::{SINGLETON_DROP_IN, UNITS_DIR};
+use solder_service_runtime::{SINGLETON_DROP_IN, UNITS_DIR};
 
 use super::error::{Result, SingletonError};
 use super::holder::UnitState;

@@ -18,7 +18,7 @@ use solder_base::types::{Command, LeaseId, PutRequest};
 use solder_cluster::member::{Cluster, Member};
 use solder_cluster::{board, startup};
 use solder_http::Listener;
-use solder_services::{HealthyNames, ServiceSettings, ServicesHandle};
+use solder_service_runtime::{HealthyNames, ServiceSettings, ServicesHandle};
 use tempfile::TempDir;
 use test_support::tls_setup::server_certificate;
 use test_support::wait;
@@ -155,7 +155,7 @@ fn start_api(
     // that this fixture does not run.
     let (services, requests) = ServicesHandle::new();
     let names = Rc::new(HealthyNames::default());
-    let run_services = solder_services::run(
+    let run_services = solder_service_runtime::run(
         Cluster::new(member),
         ServiceSettings::default(),
         dir,

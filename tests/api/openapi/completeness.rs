@@ -124,7 +124,7 @@ fn every_query_parameter_is_described() {
 fn every_service_setting_is_described() {
     let described = described_parameters("/services");
 
-    for name in solder_services::KEYS {
+    for name in solder_service_runtime::KEYS {
         // Only the config file can set `check-command`.
         assert!(name == "check-command" || described.contains(&name), "describe {name}");
     }

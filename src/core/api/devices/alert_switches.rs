@@ -4,8 +4,8 @@
 use std::future::pending;
 
 use solder_client::rpc::{Condition, conditions};
-use solder_device_agent::{Subscription, View};
 use solder_device_logic::{DeviceName, DeviceState, Gate, Health, Level, Priority, Test};
+use solder_device_runtime::{Subscription, View};
 
 use crate::Api;
 use crate::codec::text::shell_word;

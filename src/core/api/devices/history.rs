@@ -15,8 +15,8 @@
 use serde_json::{Value, json};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
-use solder_device_agent::{DeviceHistory, StateChange};
 use solder_device_logic::{DeviceName, KeyPart};
+use solder_device_runtime::{DeviceHistory, StateChange};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, bad_request, view};
 use crate::board_calls::BoardCall;

@@ -41,14 +41,14 @@ use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
 use solder_cluster::auth::Need;
-pub(super) use solder_device_agent::View;
-use solder_device_agent::{
-    Command, CommandError, CommandReply, CommandRequest, CommandSender, IfOffline, Rejection,
-    dangling, parse_device_name,
-};
 use solder_device_logic::{
     BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
     token_of_client,
+};
+pub(super) use solder_device_runtime::View;
+use solder_device_runtime::{
+    Command, CommandError, CommandReply, CommandRequest, CommandSender, IfOffline, Rejection,
+    dangling, parse_device_name,
 };
 use solder_http::Exchange;
 

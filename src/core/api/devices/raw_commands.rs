@@ -7,8 +7,8 @@
 use futures_lite::future::zip;
 use solder_base::types::{AlarmKind, Error, ReservePurpose};
 use solder_cluster::member::Applied;
-use solder_device_agent::{CommandRequest, CommandSender, IfOffline};
 use solder_device_logic::{Command, DeviceName, Level, StoredCommand};
+use solder_device_runtime::{CommandRequest, CommandSender, IfOffline};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerResult, View, bad_request, client,

@@ -21,8 +21,8 @@ use serde_json::json;
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
-use solder_device_agent::{Command, IfOffline, ReplyState, sensor_names};
 use solder_device_logic::Overview;
+use solder_device_runtime::{Command, IfOffline, ReplyState, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};
 
 use super::target::{CommandTarget, resolve_name};

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use solder_base::signal::within;
 use solder_cluster::member::Cluster;
-use solder_device_agent::{dangling, parse_device_name, resolve_device};
 use solder_device_logic::{DeviceKind, DeviceName, DeviceRegistry, DeviceState, Overview};
+use solder_device_runtime::{dangling, parse_device_name, resolve_device};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, HandlerResult, NOTES_MAX, ReadScope, devices_by_board,

@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::{Need, Rights};
-use solder_device_agent::{Command, IfOffline, Subscription};
 use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, Feature, KeyPart, PendingLevel};
+use solder_device_runtime::{Command, IfOffline, Subscription};
 
 use super::rule_editor::{RuleListing, parse_source, post_edit, preview};
 use super::switchable::LimitInputs;

@@ -4,7 +4,7 @@ use std::future;
 
 use serde::Serialize;
 use solder_http::{Closed, Exchange, ResponseHead};
-use solder_services::consul::{Boxed, Disconnected, Rows, Sink};
+use solder_service_runtime::consul::{Boxed, Disconnected, Rows, Sink};
 
 use super::memory::{HELD_BYTES_MAX, SharedList};
 use crate::codec::text::{NO_SNIFF, NO_STORE, json_head, json_text};

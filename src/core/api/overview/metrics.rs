@@ -16,7 +16,7 @@ use solder_base::signal::within;
 use solder_base::time_slice::TimeSlice;
 use solder_client::rpc::Condition;
 use solder_cluster::auth::Need;
-use solder_services::{Query, SingletonState};
+use solder_service_runtime::{Query, SingletonState};
 
 use super::collect::complete_status;
 use crate::Api;

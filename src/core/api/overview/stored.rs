@@ -7,7 +7,9 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STATUS_INCOMPLETE;
 use solder_cluster::auth::Need;
 use solder_mvcc::store::RecordRef;
-use solder_services::{Drain, Listing, Query, SERVICES_PREFIX, SingletonState, TASK_ERRORS_PREFIX};
+use solder_service_runtime::{
+    Drain, Listing, Query, SERVICES_PREFIX, SingletonState, TASK_ERRORS_PREFIX,
+};
 
 use super::{anonymous_clients, key_conditions};
 use crate::auth::Caller;

@@ -15,7 +15,7 @@ use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
 use solder_http::{Exchange, decode_path};
-use solder_services::{
+use solder_service_runtime::{
     DrainError, InstanceId, Query, SERVICES_PREFIX, singletons_on, validate_name,
 };
 

@@ -2,8 +2,8 @@
 
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
-use solder_services::Query;
-use solder_services::views::prometheus::{Scraper, board_targets, service_targets};
+use solder_service_runtime::Query;
+use solder_service_runtime::views::prometheus::{Scraper, board_targets, service_targets};
 
 use super::services::{authorize_read, send_instances};
 use crate::Api;

@@ -21,8 +21,8 @@ use solder_cluster::auth::Need;
 use solder_cluster::board::{addresses, distinct};
 use solder_cluster::member::{WatchId, changes_after, into_events};
 use solder_http::{Closed, Exchange, decode_path};
-use solder_services::views::listing;
-use solder_services::{Query, SERVICES_PREFIX, parse_instance_key};
+use solder_service_runtime::views::listing;
+use solder_service_runtime::{Query, SERVICES_PREFIX, parse_instance_key};
 
 use crate::Api;
 use crate::auth::Caller;

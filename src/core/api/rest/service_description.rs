@@ -5,7 +5,7 @@
 use serde_json::{Map, Value};
 use solder_base::secret::SecretUrl;
 use solder_http::decode_query;
-use solder_services::{Definition, DefinitionError};
+use solder_service_runtime::{Definition, DefinitionError};
 
 /// Why the query and the body of a request do not describe a service.
 #[derive(Debug, thiserror::Error)]

@@ -13,8 +13,8 @@
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
-use solder_services::views::{SHORT_LIST_INSTANCES_MAX, listing};
-use solder_services::{
+use solder_service_runtime::views::{SHORT_LIST_INSTANCES_MAX, listing};
+use solder_service_runtime::{
     InstanceId, Query, SERVICES_PREFIX, ServiceError, ServiceRequest, UNCHANGED_MARKER, key,
     validate_name,
 };

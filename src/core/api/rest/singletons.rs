@@ -5,7 +5,7 @@ use solder_base::types::{Error, KeyRange};
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
 use solder_http::Exchange;
-use solder_services::{SingletonState, singletons};
+use solder_service_runtime::{SingletonState, singletons};
 
 use crate::Api;
 use crate::auth::Caller;

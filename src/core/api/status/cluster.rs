@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_client::rpc::{Condition, conditions};
 use solder_device_logic::DeviceState;
-use solder_services::{Drain, SingletonState};
+use solder_service_runtime::{Drain, SingletonState};
 
 use super::board::BoardStatus;
 use super::device::{DeviceProblem, DeviceStatus};

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{SERVICE_DOWN, SERVICE_DRAINED, SINGLETON_DOWN};
-use solder_services::views::listing::client_address;
-use solder_services::{Catalog, Drain, Entry, InstanceId, SingletonState};
+use solder_service_runtime::views::listing::client_address;
+use solder_service_runtime::{Catalog, Drain, Entry, InstanceId, SingletonState};
 
 use super::board::{BoardStatus, is_board_offline};
 use crate::codec::text::shell_word;
@@ -27,7 +27,7 @@ pub struct InstanceStatus {
     pub details: Option<InstanceDetails>,
 }
 
-/// What the status shows of an [`Instance`](solder_services::Instance).
+/// What the status shows of an [`Instance`](solder_service_runtime::Instance).
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct InstanceDetails {

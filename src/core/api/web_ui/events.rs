@@ -38,7 +38,7 @@ use solder_client::rpc::Condition;
 use solder_cluster::member::{WatchId, WatchMessage, WatchStream, changes_after};
 use solder_device_logic::ChangeSet;
 use solder_http::Backpressure;
-use solder_services::SERVICES_PREFIX;
+use solder_service_runtime::SERVICES_PREFIX;
 
 use super::overview::boards::{self, BoardsSnapshot};
 use super::overview::stored;

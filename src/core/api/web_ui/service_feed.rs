@@ -11,7 +11,7 @@ use async_io::Timer;
 use futures_lite::future::yield_now;
 use serde_json::json;
 use solder_base::types::Bytes;
-use solder_services::{Entry, Listing};
+use solder_service_runtime::{Entry, Listing};
 
 use super::overview::stored::list_under;
 use super::{Api, ApiError};

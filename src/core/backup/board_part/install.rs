@@ -18,7 +18,7 @@ use solder_base::types::crash_point;
 use solder_cluster::board::swap;
 use solder_process::systemd::{Unit, systemctl};
 use solder_process::{CliError, CliResult, progress};
-use solder_services::UNITS_DIR;
+use solder_service_runtime::UNITS_DIR;
 
 use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;

@@ -12,7 +12,7 @@ use solder_peer::TlsIdentity;
 use solder_process::systemd::Unit;
 use solder_process::systemd::config_copy::ConfigCopy;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_services::saved_instance_ids;
+use solder_service_runtime::saved_instance_ids;
 
 use super::{BoardPart, join_settings};
 use crate::data_dir;

@@ -9,7 +9,7 @@ use solder_base::types::NodeId;
 use solder_process::systemd::settings::ENVIRONMENT_FILE;
 use solder_process::{CliError, CliResult};
 use solder_replica::snapshot::SnapshotExtract;
-use solder_services::RestoredDrains;
+use solder_service_runtime::RestoredDrains;
 
 use super::entry::{Entry, EntryKind};
 use super::hostname::HostnameMismatch;

@@ -19,7 +19,7 @@ use solder_cluster::board::{self};
 use solder_cluster::member::CaBackup;
 use solder_peer::IdentityError;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_services::{add_saved_instances, saved_instance_ids};
+use solder_service_runtime::{add_saved_instances, saved_instance_ids};
 
 use super::entry::read_regular_file;
 use crate::data_dir;

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use solder_base::system::if_exists;
 use solder_process::systemd::{environment, systemctl};
-use solder_services::{SINGLETON_DROP_IN, UNITS_DIR};
+use solder_service_runtime::{SINGLETON_DROP_IN, UNITS_DIR};
 
 pub(super) const BACKUP_TIMER: &str = "solder-backup.timer";
 /// The timer's service creates only this directory. See `packaging/backup`.

@@ -30,7 +30,7 @@ use solder_config::{Settings, member_options};
 use solder_process::CliResult;
 use solder_process::systemd::{Unit, poll};
 use solder_replica::snapshot;
-use solder_services::{RestoredDrains, saved_instance_ids};
+use solder_service_runtime::{RestoredDrains, saved_instance_ids};
 
 use crate::board_part::{Installation, PartReport};
 use crate::data_dir::{self, Replacement};

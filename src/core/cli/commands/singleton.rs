@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 
 use clap::{Args, Parser, ValueEnum};
 use solder_client::client::Client;
-use solder_services::SingletonKeys;
+use solder_service_runtime::SingletonKeys;
 use solder_tools::singleton;
 
 use crate::support::long_running::LongRunning;

@@ -13,7 +13,7 @@ use solder_base::system::{host_name, is_own_address};
 use solder_client::client::{Client, Endpoint, Options};
 use solder_cluster::access::{RunningCommand, issue_unit_token};
 use solder_cluster::auth::Scope;
-use solder_services::TASK_ERRORS_PREFIX;
+use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 use super::systemd::OwnUnit;
 

@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use solder_base::input;
 use solder_base::types::scaled_timeout;
-use solder_device_agent::mqtt::{classes, units_of};
-use solder_device_agent::{
+use solder_device_logic::controller::{CounterSpec, Role};
+use solder_device_logic::{DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError};
+use solder_device_runtime::mqtt::{classes, units_of};
+use solder_device_runtime::{
     Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, PwmTarget, SensorConfig, SensorSource,
     parse_line_name, unit_of_sensor, validate_name,
 };
-use solder_device_logic::controller::{CounterSpec, Role};
-use solder_device_logic::{DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError};
 use solder_programs::Program;
 
 use self::topic::{TOPIC_KEYS, TopicTableError};

@@ -10,12 +10,12 @@
 //! ```
 
 use solder_base::input;
-use solder_device_agent::mqtt::{
+use solder_device_logic::Number;
+use solder_device_runtime::mqtt::{
     MessageFilter, MqttInput, MqttInputKind, MqttNameError, MqttNumber, check_field, check_topic,
     respell_field,
 };
-use solder_device_agent::{DeviceConfig, HardwareKind};
-use solder_device_logic::Number;
+use solder_device_runtime::{DeviceConfig, HardwareKind};
 
 use super::virtual_device::NUMBER_KEYS;
 use super::{DIRECTIONS, DeviceTableError, Direction, RULE_KEYS};

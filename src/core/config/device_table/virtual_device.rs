@@ -9,9 +9,9 @@
 //! ```
 
 use solder_base::input;
-use solder_device_agent::{DeviceConfig, HardwareKind};
 use solder_device_logic::controller::NumberSpec;
 use solder_device_logic::{Number, NumberRange};
+use solder_device_runtime::{DeviceConfig, HardwareKind};
 
 use super::{DIRECTIONS, DeviceTableError, Direction, RULE_KEYS};
 use crate::error::{ConfigError, ValueError};

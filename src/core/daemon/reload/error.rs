@@ -8,7 +8,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED};
 use solder_config::ConfigError;
 #[cfg(feature = "gpio")]
-use solder_device_agent::RetireError;
+use solder_device_runtime::RetireError;
 
 /// A config error may quote a value of any length, and conditions are sent to other boards.
 const REASON_CHARS_MAX: usize = 1000;

@@ -23,12 +23,12 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 use std::{env, fmt, mem};
 
-use solder_device_agent::mqtt::{
-    Inbox, MqttInput, MqttInputKind, MqttInputs, MqttNumber, TopicMessage,
-};
-use solder_device_agent::{DeviceConfig, HardwareKind};
 use solder_device_logic::controller::{Controller, NoValue, NumberSpec, Role};
 use solder_device_logic::{EffectError, Number, NumberRange, OutputRules};
+use solder_device_runtime::mqtt::{
+    Inbox, MqttInput, MqttInputKind, MqttInputs, MqttNumber, TopicMessage,
+};
+use solder_device_runtime::{DeviceConfig, HardwareKind};
 use test_support::random;
 
 use self::broker::{Broker, Packet};

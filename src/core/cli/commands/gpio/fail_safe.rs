@@ -10,10 +10,10 @@ use clap::Args;
 use serde::Serialize;
 use solder_cluster::board::is_in_use;
 use solder_config::{Flags, ProgramSettings};
-use solder_device_agent::{
+use solder_device_logic::Level;
+use solder_device_runtime::{
     DeviceSettings, HardwareError, HardwareKind, drive_named_to_safe_levels, drive_to_safe_levels,
 };
-use solder_device_logic::Level;
 
 use crate::commands::gpio::{guards, server_settings};
 use crate::commands::server::{crash, running_config};

@@ -10,7 +10,7 @@
 
 use solder_base::system::act_as_owner;
 use solder_config::{Flags, ProgramSettings, Sources};
-use solder_device_agent::GuardFile;
+use solder_device_runtime::GuardFile;
 
 use super::server_settings;
 use crate::support::systemd::config_copy::ConfigCopy;

@@ -41,8 +41,8 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Subcommand;
-use solder_device_agent::{parse_device_name, resolve_device};
 use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Level, Overview, WiringError};
+use solder_device_runtime::{parse_device_name, resolve_device};
 
 use self::automations::{ListArgs, RulesCommand, WiresCommand};
 use self::response::{CancelReport, PressReport};

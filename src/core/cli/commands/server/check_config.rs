@@ -134,7 +134,7 @@ pub(super) fn warn_of_missing_hardware() -> CliResult {
 /// starts anyway, and the config may be meant for another machine.
 #[cfg(feature = "gpio")]
 fn hardware_warnings(settings: &Settings) -> Vec<String> {
-    let problems = settings.devices.iter().flat_map(solder_device_agent::check_hardware);
+    let problems = settings.devices.iter().flat_map(solder_device_runtime::check_hardware);
     problems.map(|problem| problem.to_string()).collect()
 }
 

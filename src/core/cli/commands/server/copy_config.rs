@@ -178,7 +178,7 @@ fn without_shared_devices(
 #[cfg(feature = "gpio")]
 fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
     use solder_daemon::abandoned_outputs;
-    use solder_device_agent::Marker;
+    use solder_device_runtime::Marker;
 
     // The socket leads to the systemd unit that runs device programs. Without it, they would be
     // children of this process, and run as root.
@@ -187,7 +187,7 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
     };
 
     let results =
-        solder_device_agent::retire_programs(&devices, new.devices.as_ref(), &old.data_dir);
+        solder_device_runtime::retire_programs(&devices, new.devices.as_ref(), &old.data_dir);
     for (name, result) in results {
         // The server takes over a redefined output, and reports its failures.
         let successor = new.devices.as_ref().and_then(|new| new.devices.get(&name));

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Map, Value, json};
 use solder_base::input::split_commas;
-use solder_services::{Definition, DefinitionError, InstanceId};
+use solder_service_runtime::{Definition, DefinitionError, InstanceId};
 
 #[derive(Args)]
 pub(crate) struct ServiceArgs {

@@ -13,7 +13,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use solder_base::input::percent_encode;
 use solder_base::signal::{join_all, within};
-use solder_services::{
+use solder_service_runtime::{
     Instance, InstanceId, SingletonState, dns_label, validate_id, validate_name,
 };
 

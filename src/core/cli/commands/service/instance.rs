@@ -1,7 +1,7 @@
 //! How the `service` commands select and show one instance.
 
 use serde::Serialize;
-use solder_services::{Instance, InstanceId};
+use solder_service_runtime::{Instance, InstanceId};
 
 use super::description::split_tag;
 

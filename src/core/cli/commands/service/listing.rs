@@ -6,7 +6,9 @@ use serde::de::DeserializeOwned;
 use solder_base::types::KeyRange;
 use solder_client::client::RawListing;
 use solder_client::rpc::RangeResponse;
-use solder_services::{Instance, InstanceId, SERVICES_PREFIX, parse_instance_key, validate_name};
+use solder_service_runtime::{
+    Instance, InstanceId, SERVICES_PREFIX, parse_instance_key, validate_name,
+};
 
 use crate::{CliError, CliResult, Session};
 

@@ -7,7 +7,7 @@ use std::{io, iter};
 use async_io::Timer;
 use solder_base::input::percent_encode;
 use solder_client::client::{BoardError, ErrorKind, PlainError, ServiceBoard, TemporaryInstance};
-use solder_services::{Instance, InstanceId, UNCHANGED_MARKER};
+use solder_service_runtime::{Instance, InstanceId, UNCHANGED_MARKER};
 
 use super::description::Description;
 use crate::support::systemd::server_down;

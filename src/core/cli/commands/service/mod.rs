@@ -20,7 +20,7 @@ mod temporary;
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use solder_services::{InstanceId, validate_id, validate_name};
+use solder_service_runtime::{InstanceId, validate_id, validate_name};
 
 use self::description::ServiceArgs;
 use self::drain::{DrainAction, DrainArgs};

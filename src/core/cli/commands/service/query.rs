@@ -4,7 +4,7 @@
 
 use serde::Serialize;
 use solder_client::rpc::EventType;
-use solder_services::{
+use solder_service_runtime::{
     Instance, InstanceId, SingletonState, Status, dns_label, parse_instance_key,
 };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use solder_services::{InstanceId, validate_name};
+use solder_service_runtime::{InstanceId, validate_name};
 
 use super::InstanceArgs;
 use super::description::ServiceArgs;

@@ -13,7 +13,7 @@ use solder_base::input::write_duration;
 use solder_base::order::move_to_back;
 use solder_base::signal::within;
 use solder_client::client::ErrorKind;
-use solder_services::{Instance, InstanceId};
+use solder_service_runtime::{Instance, InstanceId};
 
 use super::instance::{InstanceEntry, address_text, has_tags};
 use super::listing::{self, ServiceListing};

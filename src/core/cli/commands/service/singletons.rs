@@ -7,7 +7,7 @@ use serde::Serialize;
 use solder_base::input::percent_encode;
 use solder_base::types::KeyRange;
 use solder_client::rpc::DeleteRangeRequest;
-use solder_services::{InstanceId, SingletonState};
+use solder_service_runtime::{InstanceId, SingletonState};
 
 use super::listing::parse_json;
 use super::local_board::LocalBoard;

@@ -29,7 +29,7 @@ use solder_backup::data_dir::{self, Replacement};
 use solder_cluster::board;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_config::Settings;
-use solder_services::RestoredDrains;
+use solder_service_runtime::RestoredDrains;
 
 use self::config_file::ConfigFiles;
 use self::error::JoinError;

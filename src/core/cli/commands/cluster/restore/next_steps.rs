@@ -13,7 +13,7 @@ use solder_backup::restore::RestoreOutcome;
 use solder_base::types::AuthState;
 use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
 use solder_cluster::startup::ClusterSummary;
-use solder_services::{Instance, InstanceId, parse_instance_key};
+use solder_service_runtime::{Instance, InstanceId, parse_instance_key};
 
 pub(crate) fn print(outcome: &RestoreOutcome<'_>) {
     let steps = NextSteps(outcome);

@@ -117,7 +117,7 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
 fn keep_outputs_off(salvage: &mut Salvage, data_dir: &Path) -> CliResult {
     let runtime_dir = Path::new(crate::support::long_running::SERVER_RUNTIME_DIR);
     let read =
-        |dir: &Path| Some(solder_device_agent::saved_keys_of_stopped_outputs(dir, runtime_dir));
+        |dir: &Path| Some(solder_device_runtime::saved_keys_of_stopped_outputs(dir, runtime_dir));
     for (key, value) in solder_backup::data_dir::inspect(data_dir, read).unwrap_or_default() {
         salvage.put(key, value)?;
     }

@@ -4,8 +4,8 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::input;
 use solder_config::{Settings, with_device_setting};
-use solder_device_agent::{DeviceChanges, DeviceConfig, DeviceSettings};
 use solder_device_logic::{DeviceName, Level};
+use solder_device_runtime::{DeviceChanges, DeviceConfig, DeviceSettings};
 use toml::{Table, Value};
 
 use super::device_flags::{DeviceFlags, find_key, format_flags, value_text};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use solder_device_agent::RenameNotes;
+use solder_device_runtime::RenameNotes;
 
 use super::device_flags::HARDWARE_KEYS;
 use super::quote;

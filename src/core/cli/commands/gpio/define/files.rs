@@ -11,7 +11,7 @@ use solder_base::system::{create_private, sync_directory};
 use solder_config::{
     ConfigError, Definition, Item, Settings, Sources, TableKind, TableName, device_settings,
 };
-use solder_device_agent::RenameNotes;
+use solder_device_runtime::RenameNotes;
 
 use super::device_flags::parse_value;
 use super::error::DefineError;

@@ -1,7 +1,7 @@
 //! Finds the ways in which a new definition can run a load that the old one kept off.
 
 use solder_config::RULE_KEYS;
-use solder_device_agent::DeviceConfig;
+use solder_device_runtime::DeviceConfig;
 use toml::{Table, Value};
 
 use super::device_flags::DeviceFlags;

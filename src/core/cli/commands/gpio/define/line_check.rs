@@ -1,6 +1,6 @@
 //! Checks the line of a device before its definition is written.
 
-use solder_device_agent::{
+use solder_device_runtime::{
     DeviceConfig, DeviceSettings, HardwareError, HardwareKind, HardwareProblem, check_hardware,
     parse_line_name,
 };

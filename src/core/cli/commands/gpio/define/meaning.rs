@@ -4,8 +4,8 @@
 //! a limit that was written as `above 2°C` lets a pump run in a hard frost.
 
 use solder_config::Settings;
-use solder_device_agent::DeviceConfig;
 use solder_device_logic::{DeviceName, KeyPart, Quantity};
+use solder_device_runtime::DeviceConfig;
 
 use super::error::DefineError;
 use super::local_server::LocalServer;

@@ -27,7 +27,7 @@ mod stored_keys;
 
 use solder_base::input;
 use solder_config::Settings;
-use solder_device_agent::validate_name;
+use solder_device_runtime::validate_name;
 
 use self::device_flags::DeviceFlags;
 use super::quote;

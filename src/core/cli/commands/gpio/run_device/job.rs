@@ -1,8 +1,8 @@
 //! Finds the program that a name such as `blinds`, `service/web` or `alert/send` stands for.
 
 use solder_config::ProgramSettings;
-use solder_device_agent::{HardwareKind, SensorSource};
 use solder_device_logic::parse_level;
+use solder_device_runtime::{HardwareKind, SensorSource};
 use solder_programs::{Program, ProgramError, alert};
 
 use crate::{CliError, CliResult, ErrorCode};

@@ -11,7 +11,7 @@ use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Label, Limit,
 };
 use solder_programs::alert::ALERTS;
-use solder_services::TASK_ERRORS_PREFIX;
+use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyKind {

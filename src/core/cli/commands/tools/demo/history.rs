@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use solder_device_agent::{DeviceHistory, Sample, StateChange, import_history};
+use solder_device_runtime::{DeviceHistory, Sample, StateChange, import_history};
 
 use super::house;
 use super::layout::{DemoLayout, member_name};

@@ -13,8 +13,8 @@ use clap::Args;
 use solder_base::system::rename_durably;
 use solder_base::types::crash_point;
 use solder_config::Settings;
-use solder_device_agent::RenameNotes;
 use solder_device_logic::{DeviceName, DeviceState};
+use solder_device_runtime::RenameNotes;
 
 use self::report::RenameReport;
 use super::error::DefineError;
