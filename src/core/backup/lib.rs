@@ -17,6 +17,7 @@ pub mod data_dir;
 pub mod download;
 pub mod etcd_snapshot;
 pub mod file;
+mod part;
 pub mod recover;
 pub mod restore;
 pub mod revision;
@@ -26,3 +27,5 @@ pub mod service;
 pub mod survey;
 pub mod tokens;
 pub mod warning;
+
+pub use self::part::Part;

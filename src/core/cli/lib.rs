@@ -25,13 +25,14 @@ extern crate solder_process;
 mod output;
 
 mod commands;
+mod extension;
 mod parser;
+mod program;
 mod support;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::OnceLock;
 
 use clap::{Parser, Subcommand};
 use solder_config::Dialect;
@@ -52,19 +53,18 @@ use self::commands::server::{
 };
 use self::commands::singleton;
 use self::commands::tools::demo;
+pub use self::extension::Commands;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
 use self::output::printer::{Printer, Report, print_notice};
 use self::output::{Output, error_format, help};
 pub use self::parser::{check_arguments, leaf_commands};
+pub use self::program::Program;
 use self::support::globals::GlobalArgs;
 use self::support::session::{Session, os_bytes};
 use self::support::systemd::config_copy;
 use self::support::{argument_file, values};
-
-/// The commit that the executable was built from, if it is known.
-static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
 
 /// A low-memory, etcd-compatible store for ARM boards, their devices and services.
 #[derive(Parser)]
@@ -265,8 +265,8 @@ struct EtcdctlCli {
     command: client::ClientCommand,
 }
 
-pub fn main(commit: Option<&'static str>) -> ExitCode {
-    COMMIT.get_or_init(|| commit);
+pub fn main(program: &'static Program) -> ExitCode {
+    program.start();
 
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
@@ -294,7 +294,7 @@ fn parse_and_run() -> CliResult {
     let dialect = as_etcd::dialect(name, &args);
     if dialect == Dialect::Etcd {
         if as_etcd::asks_for_version(&args) {
-            as_etcd::print_version(COMMIT.get().copied().flatten());
+            as_etcd::print_version(Program::running().commit);
             return Ok(());
         }
         as_etcd::reject_proxy_commands(&args)?;

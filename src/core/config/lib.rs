@@ -63,6 +63,7 @@ mod reader;
 mod repair;
 mod report;
 mod resolve;
+mod section;
 mod services;
 mod settings;
 mod sources;
@@ -91,6 +92,7 @@ pub use origin::{Origin, SettingLocation};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
 use raw::RawSettings;
+pub use section::Section;
 pub use settings::{
     ApiSettings, BoardSettings, CertificateSource, ClientSettings, ClientTls, ClusterSettings,
     IntegrationSettings, ListenUrl, PeerSettings, ResourceLimits, Settings, StoreSettings,

@@ -27,6 +27,7 @@ mod alerts;
 mod auto_tls;
 mod backup_timer;
 mod bootstrap;
+mod component;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
 mod error;
@@ -78,6 +79,7 @@ use solder_config::{Dialect, Settings, Sources};
 use solder_peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
+pub use self::component::Component;
 pub use self::error::ServeError;
 use self::https::ProvidedCert;
 pub use self::https::check_provided_files;

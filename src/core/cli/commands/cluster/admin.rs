@@ -374,7 +374,7 @@ impl Report for Versions {
 }
 
 pub(crate) fn version(session: &Session) -> CliResult {
-    let commit = crate::COMMIT.get().copied().flatten();
+    let commit = crate::Program::running().commit;
     session.etcdctl_text_printer().print(&Versions {
         etcdctl_version: session.as_etcdctl.then_some("3.5.30"),
         version: env!("CARGO_PKG_VERSION"),

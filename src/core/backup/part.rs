@@ -1,0 +1,3 @@
+//! An extension's part of a full backup.
+
+pub trait Part: Sync {}

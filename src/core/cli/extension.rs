@@ -1,0 +1,3 @@
+//! An extension's commands.
+
+pub trait Commands: Sync {}

@@ -1,0 +1,3 @@
+//! An extension's settings.
+
+pub trait Section: Sync {}

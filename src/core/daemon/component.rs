@@ -1,0 +1,3 @@
+//! An extension's part of the server.
+
+pub trait Component: Sync {}

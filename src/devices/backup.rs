@@ -1,0 +1,3 @@
+//! The files of devices in a full backup.
+
+impl solder_backup::Part for crate::Devices {}

@@ -1,0 +1,3 @@
+//! The commands for devices.
+
+impl solder_cli::Commands for crate::Devices {}

@@ -1,0 +1,3 @@
+//! Runs devices in the server.
+
+impl solder_daemon::Component for crate::Devices {}

@@ -1,0 +1,3 @@
+//! The settings of devices.
+
+impl solder_config::Section for crate::Devices {}

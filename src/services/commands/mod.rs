@@ -1,0 +1,3 @@
+//! The commands for services.
+
+impl solder_cli::Commands for crate::Services {}

@@ -1,0 +1,3 @@
+//! Runs services in the server.
+
+impl solder_daemon::Component for crate::Services {}

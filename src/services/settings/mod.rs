@@ -1,0 +1,3 @@
+//! The settings of services.
+
+impl solder_config::Section for crate::Services {}
