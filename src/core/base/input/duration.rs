@@ -176,6 +176,11 @@ pub fn format_duration(seconds: u64, rounding: Rounding) -> String {
     format!("{seconds} s")
 }
 
+/// Formats a duration for people, rounded down to one unit.
+pub fn format_elapsed(time: Duration) -> String {
+    format_duration(time.as_secs(), Rounding::Down)
+}
+
 /// Returns whether `seconds` may be written in a unit of `unit_s` seconds.
 fn fits_unit(seconds: u64, unit_s: u64, rounding: Rounding) -> bool {
     match rounding {

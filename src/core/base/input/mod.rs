@@ -32,7 +32,7 @@ pub use cleanup::{
 };
 pub use duration::{
     DurationError, HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration,
-    parse_duration, write_duration,
+    format_elapsed, parse_duration, write_duration,
 };
 pub use lines::{Line, LineReader, TextError, decode_text};
 pub use natural_order::natural_order;

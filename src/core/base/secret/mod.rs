@@ -9,6 +9,7 @@
 //! `logging::hide_secrets` is the last defence, for text of unknown origin. It has to guess where a
 //! URL ends, so use the types wherever the value is known.
 
+mod random;
 pub(crate) mod text;
 mod url;
 
@@ -17,6 +18,7 @@ use std::fmt;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize, Serializer};
 
+pub use self::random::random_secret;
 pub use self::url::SecretUrl;
 use crate::types::hex;
 

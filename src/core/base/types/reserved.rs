@@ -50,6 +50,10 @@ table! {
     SWITCH_MARKER = "/_solder/switch/";
 }
 
+/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the
+/// prefix has the same rights on that key.
+pub const MIRROR_PREFIX: &str = "solder/mirror/";
+
 /// Starts every name under `ACCESS_PREFIX` that is not a client's token. A board's own token has
 /// the member's ID after it.
 pub const BOARD_PREFIX: &str = "~";

@@ -13,14 +13,13 @@
 //! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts
 //! with `~`, unless a member ID follows, so they do not accept these records as tokens.
 
-use solder_base::secret::Secret;
+use solder_base::secret::{Secret, random_secret};
 use solder_base::types::reserved::{ACCESS_PREFIX, BROWSER_PREFIX, CODE_PREFIX};
 use solder_base::types::{Bytes, CompareValue, Error, LeaseId, TxnOp};
 
 use super::token_cache::{CachedToken, TokenRecord};
 use super::{Access, AccessError};
 use crate::auth::{AccessToken, Credential, Rights, TokenSecret};
-use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{compare, delete_key, put};
 
 /// Long enough to find the phone and to pass the browser's warning.

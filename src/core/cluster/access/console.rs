@@ -12,11 +12,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use solder_base::blocking::unblock;
+use solder_base::secret::random_secret;
 use solder_base::system::{act_as_owner, if_exists};
 use solder_base::types::hex;
 
 use super::Access;
-use crate::board::secret::random_secret;
 
 const FILE: &str = "console";
 

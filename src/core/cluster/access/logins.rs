@@ -16,9 +16,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use solder_base::secret::random_secret;
 use solder_base::types::NodeId;
-
-use crate::board::secret::random_secret;
 
 /// The maximum number of tokens, about 150 bytes each. At the limit, the token that expires next is
 /// evicted.

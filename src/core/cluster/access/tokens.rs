@@ -16,7 +16,7 @@
 
 use futures_lite::future::or;
 use solder_base::input::Url;
-use solder_base::secret::Secret;
+use solder_base::secret::{Secret, random_secret};
 use solder_base::signal::within;
 use solder_base::types::reserved::ACCESS_PREFIX;
 use solder_base::types::{
@@ -30,7 +30,6 @@ use super::url::is_valid_name;
 use super::{Access, AccessError};
 use crate::auth::{AccessToken, Credential, Rights};
 use crate::board::addresses::{addresses, distinct};
-use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{compare, delete_key, put};
 use crate::membership::MembershipHandle;
 

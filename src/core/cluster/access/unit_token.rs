@@ -23,13 +23,12 @@ use std::{env, io};
 
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
-use solder_base::secret::Secret;
+use solder_base::secret::{Secret, random_secret};
 use solder_base::system::{act_as_owner, write_atomic};
 use solder_base::types::hex;
 
 use super::Access;
 use crate::auth::{Credential, Rights, Scope};
-use crate::board::secret::random_secret;
 
 const DIRECTORY: &str = "units";
 

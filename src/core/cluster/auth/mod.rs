@@ -29,6 +29,8 @@ mod scope;
 
 use std::time::Duration;
 
+pub use solder_base::types::reserved::MIRROR_PREFIX;
+
 pub use self::credential::{
     Credential, SECRET_BYTES, TokenSecret, is_basic, parse_basic, parse_bearer,
 };
@@ -37,7 +39,7 @@ pub use self::jwt_cache::JwtCache;
 pub use self::jwt_error::JwtError;
 pub use self::login_limiter::{LoginLimiter, client_network};
 pub use self::password_cache::PasswordCache;
-pub use self::rights::{AccessToken, MIRROR_PREFIX, Need, Rights};
+pub use self::rights::{AccessToken, Need, Rights};
 pub use self::scope::{Scope, ScopeError};
 
 /// How users log in.

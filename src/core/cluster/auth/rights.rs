@@ -2,11 +2,8 @@
 
 use std::fmt;
 
+use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
-
-/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the
-/// prefix has the same rights on that key.
-pub const MIRROR_PREFIX: &str = "solder/mirror/";
 
 /// The keys of all devices.
 pub(super) const DEVICES_PREFIX: &str = "devices/";

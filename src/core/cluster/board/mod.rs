@@ -15,11 +15,12 @@ pub(crate) mod open_error;
 pub(crate) mod options;
 pub mod record;
 pub(crate) mod repair_log;
-pub(crate) mod secret;
 mod start_markers;
 pub(crate) mod storage_failure;
 pub mod store_crashes;
 pub mod swap;
+
+pub use solder_base::secret::random_secret;
 
 pub use self::addresses::{
     addresses, distinct, is_advertisable, is_local_url, mdns_source_addresses, networks,
@@ -40,5 +41,4 @@ pub use self::options::{
     LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, QuotaRecovery,
     REQUEST_TIMEOUT, RecoveryOptions, StorageOptions, TimingOptions,
 };
-pub use self::secret::random_secret;
 pub use self::storage_failure::{FailureKind, StorageFailure};

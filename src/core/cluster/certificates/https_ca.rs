@@ -19,13 +19,13 @@
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::secret::random_secret;
 use solder_base::types::reserved::{ACCESS_PREFIX, CA_ROW};
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex};
 use solder_peer::{KeyFile, TlsIdentity};
 
 use super::https_ca_rows::{HttpsCa, HttpsCaRow};
 use super::{CertificateError, Certificates};
-use crate::board::secret::random_secret;
 use crate::engine::internal_keys::{delete, put};
 
 /// The pause after each step, whether it has succeeded or not.

@@ -7,9 +7,9 @@
 
 use std::time::{Duration, Instant};
 
+use solder_base::input::format_elapsed;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
-use solder_replica::autopilot::span;
 
 use super::Health;
 
@@ -161,7 +161,7 @@ impl Health {
             return None;
         }
 
-        let age = span(self.current_at().elapsed());
+        let age = format_elapsed(self.current_at().elapsed());
         let details = format!("this board has not applied the cluster's changes for {age}");
         let fix = "check its disk, the MTU of its network, and its log: `journalctl -u solder`";
         Some(conditions::BOARD_STALLED.with(details, fix))

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use solder_base::input::format_elapsed;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{CARD_FAILING, STORAGE_DAMAGED, STORAGE_REPAIRED};
-use solder_replica::autopilot::span;
 
 use super::Health;
 use crate::board::open_error::{new_card_advice, salvage_advice};
@@ -179,8 +179,10 @@ fn explain_repair(engine: &Engine) -> (String, String) {
         return (REPAIR_IS_OFF.into(), ENABLE_REPAIR.into());
     }
     if let Some(delay) = engine.repair_delay() {
-        let state =
-            format!("The damage keeps recurring, so the next repair starts in {}", span(delay));
+        let state = format!(
+            "The damage keeps recurring, so the next repair starts in {}",
+            format_elapsed(delay)
+        );
         return (state, REPLACE_CARD.into());
     }
     // Having a leader is not enough, because its database may be damaged too.

@@ -7,11 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use solder_base::input::{SizeStyle, format_size};
+use solder_base::input::{SizeStyle, format_elapsed, format_size};
 use solder_base::types::notes::NO_LEADER;
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions};
-use solder_replica::autopilot::span;
 
 use super::Health;
 use crate::engine::Engine;
@@ -205,7 +204,7 @@ pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condi
 impl Health {
     /// Returns a condition while a write to this board's disk is overdue.
     pub fn hung_disk_condition(&self) -> Option<Condition> {
-        let age = span(self.engine.disk_hung_since()?.elapsed());
+        let age = format_elapsed(self.engine.disk_hung_since()?.elapsed());
         let name = self.engine.name();
         let effect =
             if self.engine.has_others() { "store changes or vote" } else { "store changes" };

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use solder_base::input::{Rounding, format_duration};
+use solder_base::input::format_elapsed;
 use solder_base::types::NodeId;
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 
@@ -47,7 +47,10 @@ fn demotion_reason(plan: &Planner<'_>, id: NodeId) -> String {
         && let Some(time) = member.unreachable_for
         && plan.is_dead(member)
     {
-        return format!("it was unreachable for {}, and a learner can replace it", span(time));
+        return format!(
+            "it was unreachable for {}, and a learner can replace it",
+            format_elapsed(time)
+        );
     }
 
     if voters.is_multiple_of(2) {
@@ -144,7 +147,7 @@ pub(super) fn role_reason(plan: &Planner<'_>, member: &MemberState) -> RoleReaso
 
 /// Describes a member that has been unreachable for `time`.
 fn unreachable_reason(plan: &Planner<'_>, member: &MemberState, time: Duration) -> String {
-    let time = span(time);
+    let time = format_elapsed(time);
     if !member.is_voter {
         format!("{UNREACHABLE} for {time}")
     } else if !plan.has_quorum() {
@@ -152,7 +155,7 @@ fn unreachable_reason(plan: &Planner<'_>, member: &MemberState, time: Duration) 
     } else if plan.is_dead(member) {
         format!("{UNREACHABLE} for {time}, will be replaced as soon as a learner can vote")
     } else {
-        let replace_after = span(plan.settings.replace_after);
+        let replace_after = format_elapsed(plan.settings.replace_after);
         format!("{UNREACHABLE} for {time}, will be replaced after {replace_after}")
     }
 }
@@ -222,9 +225,4 @@ fn isolation_reason(plan: &Planner<'_>, member: &MemberState) -> &'static str {
     } else {
         "learners are promoted in pairs, and the two must reach each other"
     }
-}
-
-/// A duration as text, in whole units that suit its size.
-pub fn span(time: Duration) -> String {
-    format_duration(time.as_secs(), Rounding::Down)
 }

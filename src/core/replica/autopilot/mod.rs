@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, Bytes, MembershipChange, NodeId};
 
-pub use self::explain::{Contact, RoleReason, span};
+pub use self::explain::{Contact, RoleReason};
 pub use self::handover::{Handover, HandoverStep, VoterLinks};
 pub use self::tracker::Autopilot;
 

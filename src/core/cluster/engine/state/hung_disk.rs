@@ -3,8 +3,8 @@
 use std::mem;
 use std::time::Instant;
 
+use solder_base::input::format_elapsed;
 use solder_replica::Event;
-use solder_replica::autopilot::span;
 
 use super::EngineState;
 
@@ -27,10 +27,10 @@ impl EngineState {
             (None, Some(since)) => log::error!(
                 "the disk has not finished a write for {}. This board counts as failed until the \
                  disk responds",
-                span(since.elapsed())
+                format_elapsed(since.elapsed())
             ),
             (Some(since), None) => {
-                log::info!("the disk responds again after {}", span(since.elapsed()))
+                log::info!("the disk responds again after {}", format_elapsed(since.elapsed()))
             }
             _ => return,
         }

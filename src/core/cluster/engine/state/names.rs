@@ -1,9 +1,9 @@
 //! Describes members, connections and commands in messages for operators.
 
+use solder_base::input::format_elapsed;
 use solder_base::types::{Command, NodeId};
 use solder_client::rpc::Condition;
 use solder_peer::{PeerReachability, PeerUrl};
-use solder_replica::autopilot::span;
 
 use super::EngineState;
 use super::alarms::WHOLE_CLUSTER;
@@ -75,7 +75,7 @@ pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
     }
 
     let unreachable_for = link.unreachable_for().unwrap_or_default();
-    parts.push(format!("for {}", span(unreachable_for)));
+    parts.push(format!("for {}", format_elapsed(unreachable_for)));
     parts.join(", ")
 }
 

@@ -14,6 +14,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use smol::lock::MutexGuardArc;
+use solder_base::secret::random_secret;
 use solder_base::signal::within;
 use solder_base::types::{Command, Error, LeaseId, hex};
 use solder_peer::{ListenError, PeerListener, PeerUrl};
@@ -23,7 +24,6 @@ use super::tokens::{JoinRole, JoinToken, TOKENS_MAX};
 use super::{InviteError, Joining};
 use crate::board::addresses::{addresses, distinct, primary_address};
 use crate::board::options::PeerNetwork;
-use crate::board::secret::random_secret;
 use crate::engine::AUTOPILOT_LEVEL;
 
 /// The most boards in one URL, and the most addresses of each. One reachable host is enough, and

@@ -21,10 +21,11 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::input::format_elapsed;
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 use solder_client::rpc::conditions::NOT_REPLACED;
-use solder_replica::autopilot::{Contact, span};
+use solder_replica::autopilot::Contact;
 
 use super::Joining;
 use crate::board::record::BoardName;
@@ -150,7 +151,7 @@ impl Joining {
                 // `solder join` prints each new text, so this one does not count down.
                 format!(
                     "{name} is offline. This board will replace it within {}",
-                    span(offline_min)
+                    format_elapsed(offline_min)
                 )
             }
             Contact::Reachable => {

@@ -11,10 +11,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::input::format_elapsed;
 use solder_base::logging::RateLimit;
 use solder_base::types::{CallTimeouts, scaled_timeout};
 use solder_peer::{JoinClient, PeerUrl, TlsIdentity};
-use solder_replica::autopilot::span;
 
 use super::callers::CallerListener;
 use super::discovery_client::DiscoveryClient;
@@ -91,7 +91,11 @@ pub async fn join_cluster(
 
 /// Formats the time waited for a log message. Returns an empty string during the first minute.
 fn format_waited(waited: Duration) -> String {
-    if waited.as_secs() < 60 { String::new() } else { format!(" ({} so far)", span(waited)) }
+    if waited.as_secs() < 60 {
+        String::new()
+    } else {
+        format!(" ({} so far)", format_elapsed(waited))
+    }
 }
 
 /// The state that is kept between join attempts.
