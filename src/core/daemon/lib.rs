@@ -79,7 +79,7 @@ use solder_config::{Dialect, Settings, Sources};
 use solder_peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
-pub use self::component::Component;
+pub use self::component::{Component, Components};
 pub use self::error::ServeError;
 use self::https::ProvidedCert;
 pub use self::https::check_provided_files;
@@ -115,13 +115,14 @@ pub fn serve(
     sources: Sources,
     fallback_reason: Option<String>,
     hooks: Hooks,
+    _components: Components,
 ) -> Result<(), ServeError> {
     let reloadable = Some(RunningConfig::new(sources, fallback_reason, hooks));
     serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable })
 }
 
 /// Like `serve`, for a standalone discovery service, which has nothing to reload.
-pub fn serve_discovery(settings: Settings) -> Result<(), ServeError> {
+pub fn serve_discovery(settings: Settings, _components: Components) -> Result<(), ServeError> {
     serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable: None })
 }
 

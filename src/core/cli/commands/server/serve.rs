@@ -23,7 +23,8 @@ pub(crate) fn run(flags: &solder_config::Flags) -> CliResult {
     let copy = config_copy::own_invocation().and_then(|_| ConfigCopy::current());
     let served = prepare(flags, copy.as_ref()).and_then(|(settings, sources)| {
         let fallback_reason = copy.and_then(|copy| copy.fallback_reason);
-        Ok(solder_daemon::serve(settings, sources, fallback_reason, reload_hooks())?)
+        let components = crate::Program::running().components;
+        Ok(solder_daemon::serve(settings, sources, fallback_reason, reload_hooks(), components)?)
     });
     if let Err(error) = &served {
         // Report the error to systemd, so that `systemctl status` and `solder join` can show it.

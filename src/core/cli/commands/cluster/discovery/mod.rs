@@ -84,5 +84,5 @@ fn serve(args: DiscoveryServeArgs) -> CliResult {
         ("log-format", args.log_format),
     ]);
     let settings = solder_config::load(&flags)?;
-    Ok(solder_daemon::serve_discovery(settings)?)
+    Ok(solder_daemon::serve_discovery(settings, crate::Program::running().components)?)
 }
