@@ -1,4 +1,5 @@
-//! Backups, restores, recovery and the import of etcd's snapshots. This crate is internal.
+//! Replaces the data of this board: backups, restores, recovery, `solder join` and the import of
+//! etcd's snapshots. This crate is internal.
 //!
 //! `solder-cli` parses the flags, asks the operator and prints the results.
 //! [`solder_cluster::remedy`] chooses between rejoining, recovering and restoring.
@@ -9,6 +10,7 @@
 //! | Making a backup | `download`, `save`, `rotation` |
 //! | Asking the other boards | `survey` |
 //! | Starting a new cluster | `restore`, `recover`, `revision`, `tokens` |
+//! | Joining another cluster | `join` |
 //! | Changing this board, and undoing that | `data_dir`, `service` |
 
 pub mod board_part;
@@ -17,6 +19,7 @@ pub mod data_dir;
 pub mod download;
 pub mod etcd_snapshot;
 pub mod file;
+pub mod join;
 mod part;
 pub mod recover;
 pub mod restore;

@@ -1,42 +1,20 @@
-//! `solder join`: joins this board to a cluster. Solder must be installed as a service.
-//!
-//! ```text
-//!   URL (argument, stdin or prompt) --> config file --> restart the service --> wait until the board is a member
-//!                                            ^                   ^                     |
-//!                                            |                   +-- back up the data -+ data of another cluster
-//!                                            +------------------ undo all changes -----+ the URL is rejected
-//! ```
-//!
-//! If the board is already a member of the URL's cluster, none of this happens: see `membership`.
-//! Neither does it if a member rejects the URL beforehand: see `invitation`.
-//!
-//! The join protocol is in `solder_cluster::join`. The server runs it at every start while
-//! `discovery` is set.
+//! `solder join`: joins this board to a cluster. See [`solder_backup::join`].
 
-mod config_file;
-mod error;
 mod from_backup;
-mod invitation;
-mod membership;
-mod url_cluster;
-mod wait;
 
 use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
-use solder_backup::data_dir::{self, Replacement};
-use solder_cluster::board;
+use solder_backup::data_dir::Replacement;
+use solder_backup::join::{
+    ConfigFiles, JoinError, Joined, Membership, explain_failure, invitation, issuing_ca, join,
+    membership, roll_back,
+};
 use solder_cluster::join::{Discovery, JoinUrl};
-use solder_config::Settings;
-use solder_service_runtime::RestoredDrains;
 
-use self::config_file::ConfigFiles;
-use self::error::JoinError;
-use self::membership::Membership;
-use self::wait::Joined;
 use crate::support::prompt;
-use crate::support::systemd::{Unit, poll};
+use crate::support::systemd::Unit;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
 
 const ADMITTED_ADVICE: &str = "The cluster has admitted this board. To finish the join, fix the \
@@ -127,7 +105,7 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
     let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
     let old_ca = issuing_ca(&settings);
     let mut backup = None;
-    match join(&unit, &settings, is_fresh, &mut backup) {
+    match join(&unit, &settings, is_fresh, confirm_fresh, &mut backup) {
         Ok(joined) => {
             // `commit` deletes the backup, and returns `None`, if no client ever used that data.
             let old_data =
@@ -149,12 +127,6 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
             Err(explain_failure(&error, had_backup))
         }
     }
-}
-
-/// The fingerprint of the CA that has admitted this board, if any has.
-fn issuing_ca(settings: &Settings) -> Option<Vec<u8>> {
-    let keys = data_dir::keys(&settings.data_dir).filter(|keys| keys.has_certificate())?;
-    Some(keys.ca_fingerprint()?.to_vec())
 }
 
 fn read_url(url_arg: Option<String>) -> CliResult<(String, JoinUrl)> {
@@ -188,58 +160,6 @@ fn print_result(
     joined.replace_error.map_or(Ok(()), Err)
 }
 
-/// Restores the data and the config file. Restarts the service even if the data cannot be restored.
-fn roll_back(unit: &Unit, files: &ConfigFiles<'_>, backup: Option<Replacement>) -> CliResult {
-    let data_restored = backup.map_or(Ok(()), |backup| {
-        unit.stop()?;
-        backup.undo()
-    });
-
-    files.restore()?;
-    poll::restart_after_rollback(unit)?;
-    data_restored
-}
-
-fn explain_failure(error: &JoinError, had_backup: bool) -> CliError {
-    let outcome = match error {
-        _ if had_backup => "The settings and the data are unchanged",
-        // Suggest `--fresh`, unless the server's message has already done so.
-        JoinError::DataConflict { reason_mentions_fresh: false, .. } => {
-            "The settings are unchanged\n\
-             To move this board's data to a backup and join without it, run \
-             `sudo solder join --fresh`"
-        }
-        _ => "The settings are unchanged",
-    };
-    CliError::other(format!("{error}\n{outcome}")).with_code(error.code())
-}
-
-/// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup.
-/// Otherwise, if the data is the obstacle, offers to do that and tries once more. Sets `backup` if
-/// it has moved the data.
-fn join(
-    unit: &Unit,
-    settings: &Settings,
-    is_fresh: bool,
-    backup: &mut Option<Replacement>,
-) -> Result<Joined, JoinError> {
-    let dir = &settings.data_dir;
-    if is_fresh {
-        *backup = Some(back_up_data(unit, dir)?);
-    }
-
-    let conflict = match wait::restart_and_wait(unit, settings, board::has_data(dir)) {
-        Err(conflict @ JoinError::DataConflict { .. }) if backup.is_none() => conflict,
-        done => return done,
-    };
-
-    confirm_fresh(conflict)?;
-    *backup = Some(back_up_data(unit, dir)?);
-
-    let had_data = false;
-    wait::restart_and_wait(unit, settings, had_data)
-}
-
 /// Fails unless the user agrees to join without the board's data.
 fn confirm_fresh(conflict: JoinError) -> Result<(), JoinError> {
     let question = format!("{conflict}\nMove this board's data to a backup and join without it?");
@@ -249,19 +169,6 @@ fn confirm_fresh(conflict: JoinError) -> Result<(), JoinError> {
         // There is no terminal on which to ask.
         None => Err(conflict),
     }
-}
-
-fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {
-    unit.stop()?;
-    let owner = unit.require_owner(dir)?;
-    let drains = data_dir::inspect(dir, RestoredDrains::from_data_dir);
-
-    data_dir::replace(dir, owner, |new| {
-        if let Some(drains) = drains {
-            drains.save(new).map_err(|error| CliError::file(new, &error))?;
-        }
-        Ok(())
-    })
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use solder_backup::data_dir;
 use solder_base::signal::join_all;
 use solder_base::types::CallTimeouts;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
+use solder_process::systemd::Unit;
+use solder_process::{CliError, CliResult, ErrorCode};
 
-use crate::support::systemd::Unit;
-use crate::{CliError, CliResult, ErrorCode};
+use crate::data_dir;
 
 /// The server retries a slower member, so the check need not wait for it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fails if a member of the URL's cluster rejects the invitation, and no member accepts it. The
 /// server decides all other cases, because it can wait for the cluster and search for it.
-pub(super) fn check(url: &JoinUrl) -> CliResult {
+pub fn check(url: &JoinUrl) -> CliResult {
     let Discovery::Members { hosts, .. } = &url.discovery else { return Ok(()) };
     let client = JoinClient::new(CallTimeouts::default()).map_err(CliError::other)?;
     let credentials = JoinCredentials {
@@ -45,7 +45,7 @@ fn is_rejection(error: &JoinError) -> bool {
 }
 
 /// A member that keeps its data uses only the URL's addresses, so its invitation may have expired.
-pub(super) fn may_be_member(unit: &Unit, url: &JoinUrl) -> bool {
+pub fn may_be_member(unit: &Unit, url: &JoinUrl) -> bool {
     let Ok(settings) = unit.settings() else { return true };
     let keys = data_dir::keys(&settings.data_dir);
     keys.is_some_and(|keys| keys.ca_fingerprint().as_ref() == url.ca_fingerprint())

@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, conditions};
 use solder_config::Settings;
+use solder_process::error::needs_login;
+use solder_process::systemd::Unit;
+use solder_process::systemd::poll::{self, PollResult};
+use solder_process::{CliError, errln};
 
 use super::error::JoinError;
 use super::url_cluster::{ClusterQuery, UrlCluster};
-use crate::CliError;
-use crate::support::error::needs_login;
-use crate::support::systemd::Unit;
-use crate::support::systemd::poll::{self, PollResult};
 
 /// The board is a member.
-pub(super) struct Joined {
+pub struct Joined {
     /// The success message.
-    pub(super) message: String,
+    pub message: String,
     /// The board has started a new cluster, which waits for more boards.
-    pub(super) is_forming: bool,
+    pub is_forming: bool,
     /// Set if `--replace` failed: why this board did not replace that member.
-    pub(super) replace_error: Option<CliError>,
+    pub replace_error: Option<CliError>,
 }
 
 impl Joined {

@@ -10,16 +10,17 @@ use solder_base::types::MemberRow;
 use solder_client::rpc::{Condition, conditions};
 use solder_cluster::join::JoinUrl;
 use solder_config::Settings;
+use solder_process::errln;
+use solder_process::systemd::{Restart, Unit, poll};
 
 use super::url_cluster::{BoardView, ClusterQuery, UrlCluster};
 use super::wait::Joined;
-use crate::support::systemd::{Restart, Unit, poll};
 
 /// A board that knows no leader after this time is not merely waiting for an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-pub(super) enum Membership {
+pub enum Membership {
     /// The board is a running member of the URL's cluster.
     Member(Joined),
     /// The board shares another cluster with other boards, so it cannot join with its data.
@@ -28,12 +29,7 @@ pub(super) enum Membership {
     NeedsJoin,
 }
 
-pub(super) fn check(
-    unit: &Unit,
-    url: &JoinUrl,
-    replaces: Option<&str>,
-    is_fresh: bool,
-) -> Membership {
+pub fn check(unit: &Unit, url: &JoinUrl, replaces: Option<&str>, is_fresh: bool) -> Membership {
     // The join reports invalid settings, unless the new URL corrects them.
     let Ok(settings) = unit.settings() else { return Membership::NeedsJoin };
 

@@ -1,10 +1,10 @@
 //! Why `solder join` failed, and whether the board could join without its data.
 
-use crate::support::systemd::poll::WaitError;
-use crate::{CliError, ErrorCode};
+use solder_process::systemd::poll::WaitError;
+use solder_process::{CliError, ErrorCode};
 
 #[derive(Debug, derive_more::Display)]
-pub(super) enum JoinError {
+pub enum JoinError {
     /// The board has the data of another cluster, or of a former membership.
     #[display("{reason}")]
     DataConflict {
@@ -33,7 +33,7 @@ impl JoinError {
         JoinError::DataConflict { reason, reason_mentions_fresh: false }
     }
 
-    pub(super) fn other_cluster() -> JoinError {
+    pub fn other_cluster() -> JoinError {
         JoinError::foreign_data("and not to the cluster that the URL leads to")
     }
 }

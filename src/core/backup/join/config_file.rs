@@ -6,13 +6,12 @@ use std::path::PathBuf;
 
 use solder_cluster::join::JoinUrl;
 use solder_config::{Item, Settings, Sources};
+use solder_process::systemd::Unit;
+use solder_process::systemd::config_edit::{FileEdit, require_permission};
+use solder_process::systemd::settings::ENVIRONMENT_FILE;
+use solder_process::{CliError, CliResult};
 
-use crate::support::systemd::Unit;
-use crate::support::systemd::config_edit::{FileEdit, require_permission};
-use crate::support::systemd::settings::ENVIRONMENT_FILE;
-use crate::{CliError, CliResult};
-
-pub(super) struct ConfigFiles<'a> {
+pub struct ConfigFiles<'a> {
     unit: &'a Unit,
     main_file: PathBuf,
     sources: Sources,
@@ -23,7 +22,7 @@ pub(super) struct ConfigFiles<'a> {
 
 impl ConfigFiles<'_> {
     /// Reads the config files. Also fails if this user may not replace the main file.
-    pub(super) fn open(unit: &Unit) -> CliResult<ConfigFiles<'_>> {
+    pub fn open(unit: &Unit) -> CliResult<ConfigFiles<'_>> {
         let default_file = unit.config_dir().join("solder.toml");
         require_permission(&default_file, "join")?;
 
@@ -35,7 +34,7 @@ impl ConfigFiles<'_> {
     /// Sets `discovery` to the join URL, and `replace` to the name of the member that this board
     /// replaces, if any. Returns the settings that the server will load. Leaves the files unchanged
     /// if the server could not start with the result.
-    pub(super) fn write_discovery(
+    pub fn write_discovery(
         &mut self,
         url: &str,
         parsed: &JoinUrl,

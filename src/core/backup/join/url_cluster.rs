@@ -7,7 +7,6 @@
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
-use solder_backup::data_dir;
 use solder_base::signal::join_all;
 use solder_base::types::MemberRow;
 use solder_cluster::join::{
@@ -16,6 +15,8 @@ use solder_cluster::join::{
 use solder_cluster::{board, startup};
 use solder_config::Settings;
 use solder_peer::{MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
+
+use crate::data_dir;
 
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that misses this is restarted, so the limit allows for a very busy board.

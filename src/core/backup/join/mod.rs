@@ -1,0 +1,108 @@
+//! `solder join`: joins this board to a cluster. Solder must be installed as a service.
+//!
+//! ```text
+//!   URL (argument, stdin or prompt) --> config file --> restart the service --> wait until the board is a member
+//!                                            ^                   ^                     |
+//!                                            |                   +-- back up the data -+ data of another cluster
+//!                                            +------------------ undo all changes -----+ the URL is rejected
+//! ```
+//!
+//! If the board is already a member of the URL's cluster, none of this happens: see `membership`.
+//! Neither does it if a member rejects the URL beforehand: see `invitation`.
+//!
+//! The join protocol is in `solder_cluster::join`. The server runs it at every start while
+//! `discovery` is set.
+
+mod config_file;
+mod error;
+pub mod from_backup;
+pub mod invitation;
+pub mod membership;
+mod url_cluster;
+mod wait;
+
+use std::path::Path;
+
+use solder_cluster::board;
+use solder_config::Settings;
+use solder_process::systemd::{Unit, poll};
+use solder_process::{CliError, CliResult};
+use solder_service_runtime::RestoredDrains;
+
+pub use self::config_file::ConfigFiles;
+pub use self::error::JoinError;
+pub use self::membership::Membership;
+pub use self::wait::Joined;
+use crate::data_dir::{self, Replacement};
+
+/// The fingerprint of the CA that has admitted this board, if any has.
+pub fn issuing_ca(settings: &Settings) -> Option<Vec<u8>> {
+    let keys = data_dir::keys(&settings.data_dir).filter(|keys| keys.has_certificate())?;
+    Some(keys.ca_fingerprint()?.to_vec())
+}
+
+/// Restores the data and the config file. Restarts the service even if the data cannot be restored.
+pub fn roll_back(unit: &Unit, files: &ConfigFiles<'_>, backup: Option<Replacement>) -> CliResult {
+    let data_restored = backup.map_or(Ok(()), |backup| {
+        unit.stop()?;
+        backup.undo()
+    });
+
+    files.restore()?;
+    poll::restart_after_rollback(unit)?;
+    data_restored
+}
+
+pub fn explain_failure(error: &JoinError, had_backup: bool) -> CliError {
+    let outcome = match error {
+        _ if had_backup => "The settings and the data are unchanged",
+        // Suggest `--fresh`, unless the server's message has already done so.
+        JoinError::DataConflict { reason_mentions_fresh: false, .. } => {
+            "The settings are unchanged\n\
+             To move this board's data to a backup and join without it, run \
+             `sudo solder join --fresh`"
+        }
+        _ => "The settings are unchanged",
+    };
+    CliError::other(format!("{error}\n{outcome}")).with_code(error.code())
+}
+
+/// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup.
+/// Otherwise, if the data is the obstacle, offers to do that and tries once more. Sets `backup` if
+/// it has moved the data.
+pub fn join(
+    unit: &Unit,
+    settings: &Settings,
+    is_fresh: bool,
+    confirm_fresh: fn(JoinError) -> Result<(), JoinError>,
+    backup: &mut Option<Replacement>,
+) -> Result<Joined, JoinError> {
+    let dir = &settings.data_dir;
+    if is_fresh {
+        *backup = Some(back_up_data(unit, dir)?);
+    }
+
+    let conflict = match wait::restart_and_wait(unit, settings, board::has_data(dir)) {
+        Err(conflict @ JoinError::DataConflict { .. }) if backup.is_none() => conflict,
+        done => return done,
+    };
+
+    confirm_fresh(conflict)?;
+    *backup = Some(back_up_data(unit, dir)?);
+
+    let had_data = false;
+    wait::restart_and_wait(unit, settings, had_data)
+}
+
+fn back_up_data(unit: &Unit, dir: &Path) -> CliResult<Replacement> {
+    unit.stop()?;
+    let owner = unit.require_owner(dir)?;
+    let drains = data_dir::inspect(dir, RestoredDrains::from_data_dir);
+
+    data_dir::replace(dir, owner, |new| {
+        if let Some(drains) = drains {
+            drains.save(new).map_err(|error| CliError::file(new, &error))?;
+        }
+        Ok(())
+    })
+}
