@@ -8,6 +8,7 @@ pub mod input;
 pub mod key_limits;
 pub mod logging;
 pub mod order;
+pub mod pieces;
 pub mod secret;
 pub mod signal;
 pub mod system;

@@ -14,6 +14,9 @@ use futures_lite::{StreamExt as _, stream};
 use smol::LocalExecutor;
 use smol::channel::{Receiver, Sender, bounded};
 
+/// A boxed future. Unlike an `async fn`, its code is not compiled again into the calling crate.
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
 /// Lets one task wake another. If it is raised while no task waits, the next wait returns
 /// immediately. Several raises before a wait count as one.
 #[derive(Debug)]

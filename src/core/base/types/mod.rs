@@ -33,6 +33,7 @@ mod reserve;
 pub mod reserved;
 mod start;
 mod test_hooks;
+pub mod txn;
 mod users;
 
 pub use auth_error::AuthError;
@@ -58,7 +59,7 @@ pub use outcome::{DeleteOutcome, OpOutcome, Outcome, PutOutcome, RangeAt, TxnOut
 pub use private::{PRIVATE_PREFIX, VisibleRange, is_private};
 pub use range::{KeyRange, RangeEnd};
 pub use reserve::ReservePurpose;
-pub use reserved::USERS_ROW;
+pub use reserved::{TASK_ERRORS_PREFIX, USERS_ROW};
 pub use start::{ProcessStart, StartHistory};
 pub use test_hooks::{crash_point, pause_point, relaxed_deadline, scaled_timeout, test_variable};
 pub use users::{AuthChange, AuthState, PasswordHash, Permission, ROOT, User, check_users_size};

@@ -54,6 +54,10 @@ table! {
 /// prefix has the same rights on that key.
 pub const MIRROR_PREFIX: &str = "solder/mirror/";
 
+/// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as
+/// `solder render`.
+pub const TASK_ERRORS_PREFIX: &str = "solder/trouble/";
+
 /// Starts every name under `ACCESS_PREFIX` that is not a client's token. A board's own token has
 /// the member's ID after it.
 pub const BOARD_PREFIX: &str = "~";
