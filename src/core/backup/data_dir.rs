@@ -96,7 +96,7 @@ impl Replacement {
             startup::find_store_use(
                 &self.backup,
                 no_discovery_token,
-                &solder_config::DeviceKeyLayout,
+                Some(&solder_config::DeviceKeyLayout),
             )
         });
         // A relative link leads nowhere from inside the backup, so its store seems to be missing.

@@ -129,7 +129,7 @@ pub fn convert(
     let recovery = Recovery {
         kept_tokens: &tokens,
         revision: revision::for_recovery(own.revision.max(newest.revision)),
-        services_prefix: SERVICES_PREFIX,
+        services_prefix: Some(SERVICES_PREFIX),
         is_lost_service: &|key| is_service_of_other_board(key, &own, incarnation),
     };
     *backup = Some(data_dir::replace(dir, owner, |new| {

@@ -67,7 +67,7 @@ pub(super) fn decide(
 
 /// Returns how the store has been used, or `None` if it is unused.
 fn store_use(settings: &Settings, url: &JoinUrl, has_joined: bool) -> Option<StoreUse> {
-    match find_store_use(&settings.data_dir, &url.token, &DeviceKeyLayout) {
+    match find_store_use(&settings.data_dir, &url.token, Some(&DeviceKeyLayout)) {
         Ok(None) if has_joined => Some(StoreUse::OtherMembers),
         Ok(store_use) => store_use,
         // A store that cannot be read counts as used, so it is never deleted.

@@ -56,7 +56,7 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
 
 fn is_unused(dir: &Path) -> bool {
     let no_discovery_token = "";
-    matches!(find_store_use(dir, no_discovery_token, &DeviceKeyLayout), Ok(None))
+    matches!(find_store_use(dir, no_discovery_token, Some(&DeviceKeyLayout)), Ok(None))
 }
 
 /// Used data directories that no process has open, with the names of their members.

@@ -83,7 +83,8 @@ impl Rights {
     }
 
     /// Whether the token may see and switch devices. Such a token can write no device key
-    /// otherwise. The API also checks the kind of device that it switches.
+    /// otherwise. The API also checks the kind of device that it switches, so this is the only right
+    /// that a program without devices cannot enforce. All others are prefixes.
     pub fn switches_devices(&self) -> bool {
         !self.switch_prefixes.is_empty()
     }

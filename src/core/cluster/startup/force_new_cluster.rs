@@ -49,8 +49,8 @@ pub struct Recovery<'a> {
     pub kept_tokens: &'a [String],
     /// The new revision. The history before it is compacted.
     pub revision: Revision,
-    /// The prefix of the keys of service instances, which a higher layer defines.
-    pub services_prefix: &'a str,
+    /// The prefix of the keys of service instances, if the program has services.
+    pub services_prefix: Option<&'a str>,
     /// Returns whether a key under that prefix belongs to one of the other boards.
     pub is_lost_service: &'a dyn Fn(&[u8]) -> bool,
 }
@@ -183,7 +183,9 @@ fn drop_lost_services(
     store: &Store,
     recovery: &Recovery<'_>,
 ) -> Result<Vec<Command>, SnapshotError> {
-    let rows = snapshot::read_prefix(store, recovery.services_prefix.as_bytes())?;
+    let Some(prefix) = recovery.services_prefix else { return Ok(Vec::new()) };
+
+    let rows = snapshot::read_prefix(store, prefix.as_bytes())?;
     let lost =
         rows.into_iter().filter(|row| !row.lease.is_none() && (recovery.is_lost_service)(&row.key));
     Ok(lost.map(|row| delete(row.key)).collect())

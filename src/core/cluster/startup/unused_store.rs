@@ -63,11 +63,12 @@ pub enum StoreUse {
 }
 
 /// Returns why the store counts as used, or `None` if it is unused. `token` comes from the
-/// discovery URL that the board will join with. Does not modify the directory.
+/// discovery URL that the board will join with. Without `devices`, every device key counts as a
+/// client's key. Does not modify the directory.
 pub fn find_store_use(
     data_dir: &Path,
     token: &str,
-    devices: &dyn DeviceKeys,
+    devices: Option<&dyn DeviceKeys>,
 ) -> Result<Option<StoreUse>, SnapshotError> {
     if let Some(file) = foreign_file(data_dir) {
         let evidence = format!("the directory contains other files ({file})");
@@ -115,7 +116,7 @@ struct OwnKeyFilter<'a> {
     token: &'a str,
     /// The name of this board.
     board: &'a str,
-    devices: &'a dyn DeviceKeys,
+    devices: Option<&'a dyn DeviceKeys>,
 }
 
 /// Checks the membership, the leases and the history, in that order.
@@ -150,12 +151,13 @@ fn count_client_leases(store: &Store) -> Result<usize, ReadError> {
 fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>, ReadError> {
     let (_, mut cursor) = store.export()?;
     let mut own_revisions = BTreeSet::from([INITIAL_REVISION]);
-    let mut switches = OwnSwitchDetector::new(own.devices);
+    let mut switches = own.devices.map(OwnSwitchDetector::new);
 
     loop {
         let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
-            let is_own_switch = switches.observe(record).is_some();
+            let is_own_switch =
+                switches.as_mut().is_some_and(|switches| switches.observe(record).is_some());
             if !is_own_switch && let Some(evidence) = use_in_record(record, own) {
                 return Ok(Some(format!("{evidence} (revision {})", store.revision())));
             }
@@ -207,7 +209,8 @@ fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
 /// Returns whether this board writes the key automatically, to describe its devices or services.
 fn is_self_description(key: &[u8], own: OwnKeyFilter<'_>) -> bool {
     let Some(service) = key.strip_prefix(SERVICES) else {
-        return own.devices.author_of(key).is_some_and(|board| board == own.board);
+        let author = own.devices.and_then(|devices| devices.author_of(key));
+        return author.is_some_and(|board| board == own.board);
     };
     let board = service.split(|byte| *byte == b'/').nth(1);
     board == Some(own.board.as_bytes())
@@ -260,7 +263,7 @@ mod tests {
             lease: LeaseId::NONE,
             tombstone: false,
         };
-        let own = OwnKeyFilter { token: "0123", board: "hall", devices: &OneKeyPerBoard };
+        let own = OwnKeyFilter { token: "0123", board: "hall", devices: Some(&OneKeyPerBoard) };
         use_in_record(&record, own)
     }
 

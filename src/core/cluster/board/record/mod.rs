@@ -77,6 +77,10 @@ kinds! {
     FORMATION = "tls/formation.toml", Member, Some("the board does not found its cluster");
 }
 
+/// The kinds that restrict or switch an output. They exist only if the board has had an output.
+/// `DRAINS` is not among them, because a restore writes it on a board without services too.
+const OUTPUT_KINDS: [Kind; 5] = [GUARDS, LEFT_ON, TIMED, RULES, OUTPUTS];
+
 /// How long a file applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
@@ -118,8 +122,12 @@ impl Kind {
         path.to_str()?.strip_prefix(prefix)?.strip_suffix(suffix)
     }
 
+    fn matches(self, path: &Path) -> bool {
+        path == Path::new(self.path) || self.device(path).is_some()
+    }
+
     fn of(path: &Path) -> Option<&'static Kind> {
-        KINDS.iter().find(|kind| path == Path::new(kind.path) || kind.device(path).is_some())
+        KINDS.iter().find(|kind| kind.matches(path))
     }
 }
 
@@ -132,6 +140,21 @@ pub fn list(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in if_exists(fs::read_dir(data_dir.join(DIR)))?.into_iter().flatten() {
         paths.push(Path::new(DIR).join(entry?.file_name()));
     }
+    Ok(paths)
+}
+
+/// Lists the files that only a program with devices and services can honour, relative to `data_dir`
+/// and sorted. Logs and other files that switch nothing are left out.
+pub fn extension_files(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = list(data_dir)?;
+    if data_dir.join(OUTPUTS.path).try_exists()? {
+        paths.push(PathBuf::from(OUTPUTS.path));
+    }
+
+    paths.retain(|path| {
+        path == Path::new(SERVICES_FILE) || OUTPUT_KINDS.iter().any(|kind| kind.matches(path))
+    });
+    paths.sort();
     Ok(paths)
 }
 
@@ -159,4 +182,36 @@ fn ensure_dir(dir: &Path) -> io::Result<()> {
     }
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     sync_directory(dir.parent().unwrap_or(dir))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_only_the_files_that_bind_devices_or_services() {
+        let temp = tempfile::TempDir::new().unwrap();
+        let dir = temp.path();
+        assert!(extension_files(&dir.join("missing")).unwrap().is_empty());
+
+        create_dir(dir).unwrap();
+        for path in ["devices.live", "past/outputs.json", "past/2027-01-02", NAME.path, DRAINS.path]
+        {
+            fs::write(dir.join(path), "").unwrap();
+        }
+        assert!(extension_files(dir).unwrap().is_empty());
+
+        let binding = [
+            "devices.toml",
+            "past/guards.json",
+            "past/pump.on",
+            "past/pump.timed",
+            "past/rules.json",
+            "services.toml",
+        ];
+        for path in binding {
+            fs::write(dir.join(path), "").unwrap();
+        }
+        assert_eq!(extension_files(dir).unwrap(), binding.map(PathBuf::from));
+    }
 }
