@@ -107,7 +107,7 @@ test_install() {
 
 test_upgrade() {
     say '== nothing changes while a board is too old for a rolling upgrade'
-    on $attic sed -i.real '/^Package: solder$/,/^$/ s/^Version: .*/Version: 0.3.0-1/' /var/lib/dpkg/status
+    on $attic sed -i.real '/^Package: solder$/,/^$/ s/^Version: .*/Version: 0.4.0-1/' /var/lib/dpkg/status
     stops_with 'Stop Solder on all boards' new
     expect_no_change
     on $attic mv /var/lib/dpkg/status.real /var/lib/dpkg/status

@@ -242,8 +242,8 @@ test_single() {
 }
 
 test_refused() {
-    say '== a running member with 0.3.0 is refused, and both sides keep their devices'
-    set_up 0.3.0 $kitchen $hall $attic
+    say '== a running member with 0.4.0 is refused, and both sides keep their devices'
+    set_up 0.4.0 $kitchen $hall $attic
     expect 'stop all boards' $kitchen sh -c "$install_new"
     soon 'stop all boards' $kitchen sh -c 'journalctl -u solder | tr A-Z a-z'
     soon 'fix: upgrade every board' $kitchen sh -c 'solder status || true'

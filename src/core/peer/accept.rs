@@ -176,7 +176,7 @@ async fn serve_member(
         // Every version treats this like an unreachable peer, and prints the two ranges.
         let refusal = Some(PeerRejection::VersionMismatch);
         let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
-        return refuse(shared, stream, Greeting { min_version: version::SINCE_0_5, ..ours }).await;
+        return refuse(shared, stream, Greeting { min_version: version::MEMBER_MIN, ..ours }).await;
     }
 
     // If the peer has restarted, close the connections of its previous process.
@@ -213,17 +213,14 @@ async fn refuse(shared: &Shared, stream: PeerStream, ours: Greeting) {
     with_timeout(BYE_TIMEOUT, stream::send_and_close(stream, &ours.encode())).await;
 }
 
-/// Returns whether an authenticated caller is known to run a version that is too old, and logs it.
+/// Returns whether an authenticated caller runs a version that is too old, and logs it.
 fn is_too_old(shared: &Shared, theirs: &Greeting, address: SocketAddr) -> bool {
     if let Some(peer) = shared.peer(theirs.from) {
         peer.record_version(theirs);
-        return peer.is_too_old();
-    }
-
-    if !theirs.supports_all_messages {
+    } else if theirs.is_too_old() {
         shared.warn_throttled(&format!("refused a peer at {address}: {}", version::TOO_OLD));
     }
-    !theirs.supports_all_messages
+    theirs.is_too_old()
 }
 
 /// Returns the reason for rejecting a member's connection, or `None` to accept it.

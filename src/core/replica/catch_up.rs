@@ -103,7 +103,7 @@ pub enum TransferDone {
     Overflowed { session: TransferSession },
     /// Receiver: the check of the store needs another slice.
     Verifying { session: TransferSession },
-    /// Receiver: the records do not form one history, so the store has discarded them all.
+    /// Receiver: earlier records were from another history, so the store has discarded them all.
     Rejected { session: TransferSession },
     /// Receiver: the store is damaged. The next transfer starts from scratch.
     Failed { session: TransferSession },

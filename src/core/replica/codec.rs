@@ -9,24 +9,19 @@
 //! LinkTest     Response number 0: MemberTexts, not empty, with an empty text for each peer
 //! ```
 //!
-//! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor. Version 0.4
-//! sends and expects these encodings. It lacks two others (see `PeerMessage::downgrade_to_0_4`):
-//!
-//! - `LastSlice` adds the store's lineage to the last chunk of a transfer.
-//! - `Roles` has each member's role and reachability as fields. Version 0.4 uses `MemberTexts` with
-//!   sentences, such as `voter: not reached`.
+//! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor, and
+//! `LastSlice` adds the store's lineage to the last chunk of a transfer. Version 0.5 sends and
+//! expects these encodings.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
 
 use super::{
     DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage,
     TransferSession,
 };
-use crate::autopilot::{Contact, RoleReason};
 use solder_raft::Envelope;
 
 /// No request has this number.
@@ -125,10 +120,6 @@ impl<'a> WireMessage<'a> {
                 PeerResponse::MemberTexts(rows) if number == UNSOLICITED => {
                     decode_links(from, to, rows)
                 }
-                PeerResponse::MemberTexts(rows) => {
-                    let response = PeerResponse::Roles(rows.into_iter().map(role_of_0_4).collect());
-                    PeerMessage::Response { from, to, number, response }
-                }
                 response => PeerMessage::Response { from, to, number, response },
             },
             Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
@@ -139,26 +130,6 @@ impl<'a> WireMessage<'a> {
                 }
                 PeerMessage::Transfer { from, to, session, message: TransferMessage::Slice(chunk) }
             }
-        }
-    }
-}
-
-impl PeerMessage {
-    /// Removes what version 0.4 cannot decode.
-    pub fn downgrade_to_0_4(&mut self) {
-        match self {
-            PeerMessage::Transfer { message: TransferMessage::Slice(chunk), .. } => {
-                if let Some(tail) = &mut chunk.tail {
-                    tail.lineage = Lineage::default();
-                }
-            }
-            PeerMessage::Response { response, .. } => {
-                if let PeerResponse::Roles(roles) = response {
-                    let texts = roles.drain(..).map(|role| (role.id, role.text)).collect();
-                    *response = PeerResponse::MemberTexts(texts);
-                }
-            }
-            _ => {}
         }
     }
 }
@@ -198,19 +169,6 @@ fn decode_links(from: NodeId, to: NodeId, rows: Vec<(NodeId, String)>) -> PeerMe
     }
 }
 
-/// Recovers the fields that version 0.4 sends only as the beginning of the text.
-fn role_of_0_4((id, text): (NodeId, String)) -> RoleReason {
-    let voter_state = text.strip_prefix("voter: ");
-    let is_voter = voter_state.is_some();
-
-    let contact = match voter_state.or_else(|| text.strip_prefix("learner: ")) {
-        Some(state) if state.starts_with(UNREACHABLE) => Contact::Unreachable,
-        Some(state) if state.starts_with(REACHABILITY_UNKNOWN) => Contact::Pending,
-        _ => Contact::Reachable,
-    };
-    RoleReason { id, is_voter, contact, text }
-}
-
 impl Serialize for PeerMessage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         WireMessage::new(self).serialize(serializer)
@@ -226,6 +184,7 @@ impl<'de> Deserialize<'de> for PeerMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::autopilot::{Contact, RoleReason};
 
     const FROM: NodeId = NodeId(1);
     const TO: NodeId = NodeId(2);
@@ -260,29 +219,6 @@ mod tests {
         let response = PeerResponse::Roles(vec![role]);
         let message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
         assert_encoding(message, &[3, 1, 2, 9, 11, 1, 7, 1, 2, 1, b'x']);
-    }
-
-    #[test]
-    fn version_0_4_exchanges_roles_as_sentences() {
-        let id = NodeId(7);
-        let cases = [
-            (RoleReason::without_autopilot(id, true, true), "voter: responding"),
-            (RoleReason::without_autopilot(id, false, false), "learner: not reached"),
-            (RoleReason::pending(id, true), "voter: no answer yet: the leader was just elected"),
-        ];
-
-        for (reason, text) in cases {
-            let response = PeerResponse::Roles(vec![reason]);
-            let mut message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
-            let head = [3, 1, 2, 9, 4, 1, 7, text.len() as u8];
-            let bytes = [&head, text.as_bytes()].concat();
-
-            let received: PeerMessage = postcard::from_bytes(&bytes).expect("a valid message");
-            assert_eq!(format!("{received:?}"), format!("{message:?}"));
-
-            message.downgrade_to_0_4();
-            assert_eq!(postcard::to_stdvec(&message), Ok(bytes));
-        }
     }
 
     #[test]

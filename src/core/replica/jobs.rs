@@ -195,7 +195,6 @@ fn store_chunk(
             membership: store.membership().clone(),
             lineage: store.lineage().clone(),
         },
-        ReceiveResult::Gap => TransferDone::Rejected { session },
         ReceiveResult::SenderBehind | ReceiveResult::SliceMissing | ReceiveResult::Invalid => {
             stored(store, session)
         }

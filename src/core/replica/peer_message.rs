@@ -6,7 +6,6 @@
 //! | `Transfer` | copy the store to a member that is too far behind | `Replica` |
 //! | `Request`, `Response` | calls that bypass the log, such as a lease renewal | its caller |
 //! | `LinkTest`, `LinkReport` | find out which members can reach each other | its caller |
-//! | `Digest` | detect that members have different data | its caller |
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
@@ -51,7 +50,7 @@ pub enum PeerMessage {
         to: NodeId,
         peers: Vec<NodeId>,
     },
-    /// A checksum of a member's state, for comparison.
+    /// Never sent, and ignored. Version 0.5 sends it in addition to its `comparison::Report`.
     Digest {
         from: NodeId,
         to: NodeId,

@@ -52,7 +52,7 @@ pub enum PeerResponse {
     TimeLeft(Option<(i64, i64)>),
     /// In order of expiry.
     Leases(Vec<LeaseId>),
-    /// Exists only on the wire: `Roles` for version 0.4, and link messages (see `codec`).
+    /// Exists only on the wire, for link messages (see `codec`).
     MemberTexts(Vec<(NodeId, String)>),
     /// Tells whether the asked member has the key now.
     CaKey(bool),

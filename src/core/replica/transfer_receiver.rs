@@ -21,10 +21,6 @@ use super::{
 use solder_mvcc::store::TransferBase;
 use solder_raft::Node;
 
-/// After a sender's whole store had a gap, this many of its offers are ignored, so that repeated
-/// copies do not wear out the SD card. A sender repeats its offer once per election timeout.
-const OFFERS_IGNORED_AFTER_GAP: u32 = 600;
-
 /// The side of the member that catches up.
 #[derive(Debug)]
 pub(super) struct TransferReceiver {
@@ -35,10 +31,6 @@ pub(super) struct TransferReceiver {
     committed: EntryId,
     /// The last successful transfer, kept to answer a sender that missed the `Done`.
     finished: Option<TransferSession>,
-    /// All records in the store come from the current session.
-    is_from_scratch: bool,
-    /// A sender whose store has a gap, and how many more of its offers to ignore.
-    ignored: Option<(NodeId, u32)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,14 +56,7 @@ enum ReceiveState {
 
 impl TransferReceiver {
     pub(super) fn new(id: NodeId, committed: EntryId) -> TransferReceiver {
-        TransferReceiver {
-            id,
-            stage: ReceiveState::Idle,
-            committed,
-            finished: None,
-            is_from_scratch: false,
-            ignored: None,
-        }
+        TransferReceiver { id, stage: ReceiveState::Idle, committed, finished: None }
     }
 
     pub(super) fn on_message(
@@ -125,13 +110,6 @@ impl TransferReceiver {
             return;
         }
         if node.awaits_manual_repair() {
-            return;
-        }
-
-        if let Some((sender, offers @ 1..)) = &mut self.ignored
-            && *sender == from
-        {
-            *offers -= 1;
             return;
         }
 
@@ -202,9 +180,6 @@ impl TransferReceiver {
         else {
             return;
         };
-        if let TransferDone::Begun { after, .. } = done {
-            self.is_from_scratch = after == KeyRev::default();
-        }
 
         match done {
             TransferDone::Begun { session, after, committed }
@@ -225,9 +200,6 @@ impl TransferReceiver {
                 effects.push(Effect::Transfer(TransferJob::Verify { session }));
             }
             TransferDone::Rejected { session } | TransferDone::Failed { session } => {
-                if self.is_from_scratch && matches!(done, TransferDone::Rejected { .. }) {
-                    self.ignored = Some((sender, OFFERS_IGNORED_AFTER_GAP));
-                }
                 // Declining leads to a new offer.
                 self.stage = ReceiveState::Idle;
                 effects.push(self.decline(sender, session, node));

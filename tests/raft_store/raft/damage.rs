@@ -52,7 +52,7 @@ fn grants_vote(node: &mut Node, candidate: u64, term: u64) -> bool {
         .contains(&Message::VoteResponse { pre: false, granted: true })
 }
 
-/// Version 0.4 does not report its history.
+/// The sender has not reported its history.
 #[test]
 fn stops_if_an_append_contradicts_a_committed_entry() {
     for prev in [EntryId::new(6, 10), EntryId::new(4, 11)] {

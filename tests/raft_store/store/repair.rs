@@ -101,27 +101,6 @@ fn a_receiver_finds_damage_in_the_records_that_it_has_kept() {
     assert_copies(&mut sender.store, &mut receiver);
 }
 
-/// A new receiver notices a missing version of a key. A receiver with data notices any revision.
-#[test]
-fn a_receiver_rejects_the_gap_of_an_older_sender() {
-    let mut sender = open(&sample()).unwrap();
-    for key in ["twice", "once", "twice"] {
-        sender.put(key, "1");
-    }
-
-    for (mut receiver, key) in [(StoreFixture::new(), "twice"), (open(&sample()).unwrap(), "once")]
-    {
-        let skip = |chunk: &mut TransferChunk| {
-            chunk.slice.records.retain(|record| record.key != key.into() || record.version > 1);
-        };
-        let done = copy(&mut sender.store, &mut receiver.store, CHUNK_BYTES, skip).unwrap();
-
-        assert!(matches!(done, TransferDone::Rejected { .. }), "{done:?}");
-        assert_eq!(receiver.store.receive_mark().unwrap().cursor, KeyRev::default());
-        assert_copies(&mut sender.store, &mut receiver.store);
-    }
-}
-
 #[test]
 fn verifying_is_sent_as_a_want_that_older_versions_ignore() {
     let message = TransferMessage::Verifying;

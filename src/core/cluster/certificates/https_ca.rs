@@ -13,8 +13,7 @@
 //!   voters also fetch the CA key (`ca_key`)
 //! ```
 //!
-//! The rows are stored with the access tokens, so all members see changes immediately. Version 0.1
-//! skips these rows and never agrees.
+//! The rows are stored with the access tokens, so all members see changes immediately.
 
 use std::time::Duration;
 

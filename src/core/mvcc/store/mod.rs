@@ -69,7 +69,6 @@ mod put;
 mod range;
 mod range_count;
 mod receive;
-mod receive_gaps;
 mod recheck;
 mod record;
 mod row_cache;

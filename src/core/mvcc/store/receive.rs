@@ -27,13 +27,12 @@ use solder_base::types::{EntryId, KeyRev, LeaseId, Lineage};
 
 use super::format::Version;
 use super::gc::GcProgress;
-use super::receive_gaps::GapFinder;
 use super::state::{self, AppliedState, StoreState};
 use super::versions::{VersionWriter, Versions};
 use super::view::KeyVersion;
 use super::{
-    CHECK_SLICE, CheckSource, CheckTicket, RevRecord, SliceLimits, Snapshot, Store, StoreError,
-    Table, Transaction, TransferBase, TransferSlice, TransferTail, format,
+    CHECK_SLICE, CheckSource, CheckTicket, RevRecord, SliceLimits, Store, StoreError, Table,
+    Transaction, TransferBase, TransferSlice, TransferTail, format,
 };
 
 /// The progress of an incoming transfer. It is stored in the database while the store catches up.
@@ -70,8 +69,6 @@ pub enum ReceiveResult {
     SliceMissing,
     /// The tail is invalid and was ignored.
     Invalid,
-    /// A sender has skipped records. All records were discarded, so a new transfer must begin.
-    Gap,
 }
 
 impl Store {
@@ -127,7 +124,6 @@ impl Store {
             state::raise_format(txn)?;
             state::put_mark(txn, Some(mark))?;
             if !keeps_records {
-                state::put_gap(txn, None)?;
                 txn.clear(Table::Keys)?;
                 txn.clear(Table::Revs)?;
                 txn.clear(Table::LeaseKeys)?;
@@ -207,24 +203,17 @@ impl Store {
         self.write(&mut |txn| {
             // The closure may run more than once.
             mark.cursor = before.cursor;
-            let mut gaps = self.gap_finder(txn)?;
             for record in &slice.records {
                 if record.rev > mark.cursor {
-                    let replaced = insert_record(txn, record)?;
-                    gaps.on_record(mark.cursor, record, replaced);
+                    insert_record(txn, record)?;
                     mark.cursor = record.rev;
                 }
             }
-            state::put_gap(txn, gaps.newest_gap)?;
             state::put_mark(txn, Some(&mark))
         })?;
 
         self.receive_mark = Some(mark);
         Ok(mark.cursor)
-    }
-
-    fn gap_finder(&self, snapshot: &dyn Snapshot) -> Result<GapFinder, StoreError> {
-        Ok(GapFinder { own_revision: self.revision(), newest_gap: state::gap(snapshot)? })
     }
 
     /// Runs one slice of the check that `receive_finish` needs. Returns whether it has passed.
@@ -244,23 +233,6 @@ impl Store {
     /// Stores the tail. On success the store is complete, as of the tail's entry. Runs whatever
     /// remains of `receive_check`.
     pub fn receive_finish(&mut self, tail: &TransferTail) -> Result<ReceiveResult, StoreError> {
-        let gaps = self.gap_finder(&*self.db_snapshot()?)?;
-        let mark = self.receive_mark.expect("a transfer has begun");
-        if self.reject_tail(tail, &mark).is_none() && gaps.has_gap(mark.cursor, tail) {
-            // A damaged record of this store's own can look like a gap.
-            while !self.receive_check(CHECK_SLICE)? {}
-            let keeps_records = false;
-            self.restart_from(&ReceiveMark { cursor: KeyRev::default(), ..mark }, keeps_records)?;
-            return Ok(ReceiveResult::Gap);
-        }
-        self.finish_with_any_history(tail)
-    }
-
-    /// Like `receive_finish`, but accepts gaps. A snapshot may be all that is left of a cluster.
-    pub fn finish_with_any_history(
-        &mut self,
-        tail: &TransferTail,
-    ) -> Result<ReceiveResult, StoreError> {
         let mark = self.receive_mark.expect("a transfer has begun");
         if let Some(rejection) = self.reject_tail(tail, &mark) {
             self.receive_check = None;
@@ -278,7 +250,6 @@ impl Store {
             replace_small_tables(txn, tail)?;
             state::put_as_of(txn, &as_of)?;
             state::put_progress(txn, &progress)?;
-            state::put_gap(txn, None)?;
             state::put_mark(txn, None)
         })?;
 
@@ -319,8 +290,8 @@ fn later_entry(a: EntryId, b: EntryId) -> EntryId {
 }
 
 /// Adds a record to all tables. Records arrive in order, so any existing records of the same key
-/// are older. Returns the version that the record replaces.
-fn insert_record(txn: &mut dyn Transaction, record: &RevRecord) -> Result<Version, StoreError> {
+/// are older.
+fn insert_record(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
     let RevRecord { rev, key, value, .. } = record;
     let version = KeyVersion::from_record(&record.as_record()).version;
     let replaced = newest_version(txn, key)?;
@@ -331,8 +302,7 @@ fn insert_record(txn: &mut dyn Transaction, record: &RevRecord) -> Result<Versio
     writer.finish(txn)?;
 
     let row = format::encode_record(*rev, &version, key, value);
-    txn.put(Table::Revs, &format::rev_key(*rev), &row)?;
-    Ok(replaced)
+    txn.put(Table::Revs, &format::rev_key(*rev), &row)
 }
 
 /// Detaches a key from `old_lease`, and attaches it to `lease`. Either may be `NONE`.

@@ -13,7 +13,7 @@
 //! - `progress`: how far garbage collection has deleted compacted records.
 //! - `receive`: the progress of an incoming copy of another board's store, only until that copy is
 //!   complete.
-//! - `gap`: the newest gap in that copy's history, if it has one (see `receive_gaps`).
+//! - `gap`: unused. Version 0.5 may have left it with an incomplete copy, and it ends with that copy.
 //!
 //! Each row ends with a *stamp*, one byte that its checksum covers. Versions before 0.4 ignore the
 //! stamp and write none, which shows that they have not updated the digests (`integrity::seal`).
@@ -300,17 +300,9 @@ pub(super) fn put_mark(
 ) -> Result<(), StoreError> {
     match mark {
         Some(mark) => put(txn, RECEIVE_MARK_ROW, mark),
-        None => txn.delete(Table::Meta, RECEIVE_MARK_ROW.as_bytes()),
-    }
-}
-
-pub(super) fn gap(snapshot: &dyn Snapshot) -> Result<Option<Revision>, StoreError> {
-    get(snapshot, GAP_ROW)
-}
-
-pub(super) fn put_gap(txn: &mut dyn Transaction, gap: Option<Revision>) -> Result<(), StoreError> {
-    match gap {
-        Some(gap) => put(txn, GAP_ROW, &gap),
-        None => txn.delete(Table::Meta, GAP_ROW.as_bytes()),
+        None => {
+            txn.delete(Table::Meta, GAP_ROW.as_bytes())?;
+            txn.delete(Table::Meta, RECEIVE_MARK_ROW.as_bytes())
+        }
     }
 }

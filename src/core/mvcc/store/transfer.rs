@@ -77,7 +77,7 @@ pub struct TransferTail {
     pub members: Vec<(NodeId, Bytes)>,
     pub alarms: Vec<(NodeId, AlarmKind)>,
     pub leases: Vec<(LeaseId, Lease)>,
-    /// Version 0.4 lacks this field, so `replica::codec` sends it separately.
+    /// The wire format has this field outside the tail (see `codec` in `solder_replica`).
     #[serde(skip)]
     pub lineage: Lineage,
 }

@@ -9,8 +9,6 @@
 //!   both close
 //! ```
 //!
-//! Version 0.1 closes the connection after the first key.
-//!
 //! The requester must present the key that the member table lists for it, and must be a voter or
 //! about to become one. Only the leader marks members as about to be promoted, in its own table,
 //! one or two at a time. So other learners, unlisted callers and members on plain TCP never get the

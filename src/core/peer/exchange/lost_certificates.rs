@@ -5,7 +5,7 @@
 //!   server  presents its key and the CA certificate, as all versions do in every handshake
 //!           the client closes here if the CA has signed its certificate, or matches its CA key
 //!   client  greeting as a member, with purpose certificate
-//!   server  greeting, which is a refusal before version 0.4
+//!   server  greeting, which may be a refusal
 //!   client  frame: Certify
 //!   server  frame: Certificate
 //! ```

@@ -53,10 +53,9 @@ pub(crate) async fn greet(
     stream: &mut PeerStream,
 ) -> Result<Greetings, DialError> {
     let mut ours = shared.greeting(peer.id, purpose, None);
-    let was_too_old = peer.is_too_old();
-    if was_too_old {
+    if peer.is_too_old() {
         // Otherwise the peer would accept each attempt, and count this board as reachable.
-        ours.min_version = version::SINCE_0_5;
+        ours.min_version = version::MEMBER_MIN;
     }
     write_greeting(stream, &ours).await?;
     let theirs = read_greeting(stream).await?;
@@ -66,11 +65,6 @@ pub(crate) async fn greet(
         // A board must learn of its removal from any version, because that stops its devices.
         if peer.is_too_old() && theirs.refusal != Some(PeerRejection::Removed) {
             return Err(DialError::TooOld);
-        }
-        if was_too_old && theirs.predates_0_5() {
-            return Err(
-                io::Error::other("it has restarted, so its version is checked again").into()
-            );
         }
     }
 

@@ -39,8 +39,6 @@ pub(crate) struct Connection {
     pub(crate) peer_start: ProcessStart,
     /// The longest payload that the other side accepts.
     pub(crate) frame_bytes_max: u32,
-    /// The other side runs version 0.4, or perhaps 0.3 (see `protocol::version`).
-    pub(super) predates_0_5: bool,
     pub(crate) pings: Pings,
     /// Raised when there is something to write.
     pub(crate) wake_writer: Signal,
@@ -105,7 +103,6 @@ impl Connection {
             peer_keys,
             peer_start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
-            predates_0_5: theirs.predates_0_5(),
             sent_flags: Cell::new(ReminderFlags::new(&ours.memory)),
             ..Connection::default()
         }

@@ -179,7 +179,7 @@ fn handle_failure(
 fn log_failure(peer: &Peer, url: &Url, failure: &DialError, last_warning: &mut String) {
     let is_expected = match failure {
         DialError::OtherMember(_) => true,
-        // `Peer::mark_too_old` has logged this.
+        // `Peer::record_version` has logged this.
         DialError::TooOld => true,
         // A peer closes silently if it has just started and knows no members yet, or if it is
         // shutting down.

@@ -50,8 +50,8 @@ pub(crate) struct Peer {
     pub(crate) keep_bulk_alive: Cell<bool>,
     /// The peer has not appeared in any member table on this board.
     pub(crate) is_guest: Cell<bool>,
-    /// The run of the peer's process whose version is too old (see `protocol::version`).
-    too_old_run: Cell<Option<ProcessStart>>,
+    /// The peer's last greeting had a version that is too old (see `protocol::version`).
+    is_too_old: Cell<bool>,
     lanes: [Lane; 2],
     /// The dial tasks. They are cancelled when the peer is dropped.
     pub(crate) dial_tasks: RefCell<Vec<Task<()>>>,
@@ -130,25 +130,17 @@ impl Peer {
     }
 
     pub(crate) fn is_too_old(&self) -> bool {
-        self.too_old_run.get().is_some()
+        self.is_too_old.get()
     }
 
-    /// Updates `is_too_old` from an authenticated greeting. A new run may be a new version.
+    /// Updates `is_too_old` from an authenticated greeting, and disconnects a peer that is.
     pub(crate) fn record_version(&self, theirs: &Greeting) {
-        if !theirs.supports_all_messages {
-            self.mark_too_old(theirs.start);
-        } else if !theirs.predates_0_5() || self.too_old_run.get() != Some(theirs.start) {
-            self.too_old_run.set(None);
-        }
-    }
-
-    /// Disconnects this run of the peer's process, and refuses it from now on.
-    pub(super) fn mark_too_old(&self, run: ProcessStart) {
-        if self.too_old_run.replace(Some(run)).is_none() {
+        let was_too_old = self.is_too_old.replace(theirs.is_too_old());
+        if theirs.is_too_old() && !was_too_old {
             log::warn!("refused member {}: {}", self.id, version::TOO_OLD);
+            // Other reasons would tell the peer that it was removed, or that this board is off.
+            self.close_connections(CloseReason::Idle);
         }
-        // Other reasons would tell the peer that it was removed, or that this board is off.
-        self.close_connections(CloseReason::Idle);
     }
 
     /// Closes connections from earlier runs of the peer's process. Their unread messages are

@@ -44,7 +44,7 @@
 //! leader of term 7.
 //!
 //! ```text
-//!   53 6f 6c 64 65 72 50 65 8a 00 01 00 01 00 00 00  magic, 138, versions 1 to 1, urgent, accepted
+//!   53 6f 6c 64 65 72 50 65 8a 00 01 00 02 00 00 00  magic, 138, versions 1 to 2, urgent, accepted
 //!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
 //!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
 //!   09 00 00 00 00 00 00 00                          incarnation
@@ -53,9 +53,9 @@
 //!   02 00 00 00 00 00 00 00 22 00 00 00 00 00 00 00  your_start
 //!   06 00 00 00 00 00 00 00 28 00 00 00 00 00 00 00  term, index
 //!   07 00 00 00 00 00 00 00 29 00 00 00 00 00 00 00  last
-//!   01                                               flags
+//!   75                                               flags
 //!   07 00 00 00 00 00 00 00                          last_candidacy
-//!   61 5b a5 e6                                      crc32
+//!   7b 07 6f 2f                                      crc32
 //! ```
 //!
 //! The dialling side sends its greeting first. Nothing else is read until both greetings have been
@@ -87,12 +87,8 @@ const FLAG_ONE_OF_TWO: u8 = 1;
 const FLAG_ROLLED_BACK: u8 = 2;
 /// The entry at `index` is from `term`.
 const FLAG_ENTRY_OF_TERM: u8 = 8;
-/// The sender supports `PeerRequest::BoardCall`, and so all older messages. Only this bit shows
-/// that, because a joining board of version 0.4 does not set the bit for relay messages.
-const FLAG_BOARD_CALLS: u8 = 64;
-/// Adds relay messages (4), and the requests `Conditions` (16) and `HasRetention` (32). Version 0.4
-/// sends each of these only to a peer that sets its bit.
-const FLAG_ALL_MESSAGES: u8 = 4 | 16 | 32 | FLAG_BOARD_CALLS;
+/// Always set, and never read. Version 0.5 refuses a peer without these bits.
+const FLAGS_FIXED: u8 = 4 | 16 | 32 | 64;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,8 +104,6 @@ pub struct Greeting {
     pub incarnation: u64,
     pub your_incarnation: u64,
     pub has_leader: bool,
-    /// False if the sender runs version 0.2 or older.
-    pub supports_all_messages: bool,
     /// Identifies the current run of the sender's process.
     pub start: ProcessStart,
     /// What the sender remembers about the receiver, and its own Raft state.
@@ -180,11 +174,10 @@ impl Greeting {
     /// Returns the greeting of a non-member, with all IDs set to 0.
     pub(crate) fn anonymous(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
         Greeting {
-            min_version: *version::SUPPORTED.start(),
-            max_version: *version::SUPPORTED.end(),
+            min_version: *version::OFFERED.start(),
+            max_version: *version::OFFERED.end(),
             purpose,
             frame_bytes_max,
-            supports_all_messages: true,
             ..Greeting::default()
         }
     }
@@ -229,7 +222,7 @@ impl Greeting {
         flag_if(self.memory.is_one_of_two, FLAG_ONE_OF_TWO)
             | flag_if(self.memory.is_rolled_back, FLAG_ROLLED_BACK)
             | flag_if(self.memory.is_entry_of_term, FLAG_ENTRY_OF_TERM)
-            | flag_if(self.supports_all_messages, FLAG_ALL_MESSAGES)
+            | FLAGS_FIXED
     }
 
     /// The length of the greeting that begins with `head`, which needs at least
@@ -275,15 +268,14 @@ impl Greeting {
             incarnation: read_le(&fields[44..52]),
             your_incarnation: read_optional(fields, 52),
             has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
-            supports_all_messages: flags & FLAG_BOARD_CALLS != 0,
             start: read_process_start(fields, 61),
             memory: read_memory(fields, flags),
         })
     }
 
-    /// Whether the sender runs Solder 0.4 or older.
-    pub(crate) fn predates_0_5(&self) -> bool {
-        self.max_version < version::SINCE_0_5
+    /// Whether the sender cannot share a cluster with this version.
+    pub(crate) fn is_too_old(&self) -> bool {
+        self.max_version < version::MEMBER_MIN
     }
 
     /// The highest version that both sides support.
@@ -342,7 +334,7 @@ mod tests {
 
     const GREETING: Greeting = Greeting {
         min_version: 1,
-        max_version: 1,
+        max_version: 2,
         purpose: Purpose::Urgent,
         refusal: None,
         cluster: ClusterId(5),
@@ -352,7 +344,6 @@ mod tests {
         incarnation: 9,
         your_incarnation: 7,
         has_leader: true,
-        supports_all_messages: false,
         start: ProcessStart { number: 3, mark: 0x33 },
         memory: PeerMemory {
             start: ProcessStart { number: 2, mark: 0x22 },
@@ -370,12 +361,12 @@ mod tests {
     fn encodes_the_documented_bytes() {
         let bytes = GREETING.encode();
         let expected = [
-            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0,
+            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 2, 0, 0, 0, 5, 0, 0, 0,
             0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0,
             0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0,
             0, 2, 0, 0, 0, 0, 0, 0, 0, 0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0,
-            0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0,
-            0, 0x61, 0x5b, 0xa5, 0xe6,
+            0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 41, 0, 0, 0, 0, 0, 0, 0, 0x75, 7, 0, 0, 0, 0, 0,
+            0, 0, 0x7b, 0x07, 0x6f, 0x2f,
         ];
 
         assert_eq!(bytes, expected, "{bytes:02x?}");
@@ -389,30 +380,16 @@ mod tests {
             ..GREETING
         };
 
-        assert_eq!(greeting.encode()[125], 1 | 8);
+        assert_eq!(greeting.encode()[125], FLAGS_FIXED | 1 | 8);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
 
     #[test]
-    fn announces_all_messages_to_version_0_4() {
+    fn has_the_versions_and_flags_that_version_0_5_expects() {
         let bytes = Greeting::anonymous(Purpose::Urgent, 0).encode();
 
         assert_eq!(bytes[10..14], [1, 0, 2, 0]);
         assert_eq!(bytes[125], 0x74);
-    }
-
-    #[test]
-    fn reads_the_flags_of_released_versions() {
-        for (sender, flags, expected) in
-            [("0.2", 0x14, false), ("0.4, joining", 0x70, true), ("0.4", 0x74, true)]
-        {
-            let mut bytes = GREETING.encode()[..134].to_vec();
-            bytes[125] = flags;
-            bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-
-            let greeting = Greeting::decode(&bytes).expect("a valid greeting");
-            assert_eq!(greeting.supports_all_messages, expected, "{sender}");
-        }
     }
 
     #[test]

@@ -186,7 +186,6 @@ mod tests {
         incarnation: 6,
         your_incarnation: 0,
         has_leader: false,
-        supports_all_messages: true,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };

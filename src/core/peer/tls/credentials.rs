@@ -191,8 +191,7 @@ fn generate() -> Result<TlsConfigs, PeerTlsError> {
     let server = verifier::accepting_config(vec![certificate], key, None, FIXED_CLOCK)
         .expect("a new certificate matches its key");
 
-    let mut client = verifier::anonymous_client_config(None);
-    client.alpn_protocols.clear();
+    let client = verifier::anonymous_client_config(None);
     Ok(TlsConfigs { server: Arc::new(server), client: Arc::new(client) })
 }
 

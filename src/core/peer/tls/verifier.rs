@@ -30,10 +30,6 @@ use solder_base::types::Bytes;
 /// The name in every certificate. Boards differ by their keys.
 pub(crate) const MEMBER_NAME: &str = "member.solder.internal";
 
-/// The ALPN protocol that a joining board offers. Version 0.4 signs its join proof, and
-/// accepts a signature, only if the server selects this protocol (see `join_proof`).
-const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
-
 /// Returns the verifiers of callers and of dialled members, for a board that has its own keys.
 pub(super) fn for_board(
     authorities: Vec<CertificateDer<'static>>,
@@ -67,8 +63,7 @@ pub(super) fn accepting_config(
     callers: Option<ClientVerifier>,
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
-    // Members offer no protocol, so none is selected for them.
-    let protocols = [JOIN_BY_SIGNATURE];
+    let protocols = [];
     server_config(chain, key, callers, &protocols, CipherSuites::tls13(), clock)
 }
 
@@ -82,10 +77,7 @@ pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfi
         None => Trust::Any,
     };
 
-    let mut config =
-        trust.config_with(None, ONLY_TLS13).expect("a configuration without files is always valid");
-    config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
-    config
+    trust.config_with(None, ONLY_TLS13).expect("a configuration without files is always valid")
 }
 
 /// Tells whether the handshake failed because of a certificate.

@@ -12,7 +12,7 @@
 //! An operator decides which history to keep. After a restart, the same data causes the same
 //! conflict once the peer connects. Until then, the caller must remember the conflict.
 //!
-//! Version 0.4 sends no reports, so only the IDs in its Appends are compared.
+//! The IDs in Appends are compared too, which covers a peer whose report is not known.
 
 mod report;
 

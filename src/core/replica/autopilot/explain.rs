@@ -85,8 +85,7 @@ pub struct RoleReason {
     pub id: NodeId,
     pub is_voter: bool,
     pub contact: Contact,
-    /// The sentence for users. Notes may be appended, but version 0.4 parses its beginning
-    /// (see `replica::codec`).
+    /// The sentence for users. Notes may be appended, but released clients match its beginning.
     pub text: String,
 }
 

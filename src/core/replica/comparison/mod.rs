@@ -160,13 +160,6 @@ impl Comparison {
         }
     }
 
-    /// Receives a checksum of all keys without a report. Computing it has checked that store.
-    pub fn receive_keys(&mut self, from: NodeId, scope: DigestScope, hash: u32) {
-        let mut checksums = self.peers.entry(from).or_default().report.checksums.clone();
-        checksums.keys = Some((scope, hash));
-        self.receive(from, Report { checksums, is_checked: true });
-    }
-
     /// Forgets the other members, because they were removed or their stores are damaged.
     pub fn retain(&mut self, counts: impl Fn(NodeId) -> bool) {
         self.peers.retain(|id, _| counts(*id));

@@ -193,7 +193,7 @@ impl StoreBuilder {
         self.flush()?;
 
         let tail = self.tail(head, options, revision);
-        let result = self.store.finish_with_any_history(&tail)?;
+        let result = self.store.receive_finish(&tail)?;
         if result != ReceiveResult::Done {
             return Err(BuildError::Invalid);
         }

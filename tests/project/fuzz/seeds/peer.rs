@@ -76,7 +76,6 @@ fn member_greeting() -> Greeting {
         incarnation: 9,
         your_incarnation: 7,
         has_leader: true,
-        supports_all_messages: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     }

@@ -91,9 +91,8 @@ impl EngineState {
         let alarm = self.describe_alarm(member, AlarmKind::Corrupt);
         let details = format!("{alarm}. Writes are rejected");
         let fix = format!(
-            "if an operator raised the alarm, run `solder alarm disarm`. If that board runs a \
-             version before 0.4, upgrade it, and it repairs itself. Otherwise, run `solder member \
-             remove {member}`. Then, on that board, {}",
+            "if an operator raised the alarm, run `solder alarm disarm`. Otherwise, run `solder \
+             member remove {member}`. Then, on that board, {}",
             self.rejoin_advice()
         );
 

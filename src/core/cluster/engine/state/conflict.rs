@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use solder_base::types::{AlarmKind, Error, Index, NodeId, Revision};
 use solder_mvcc::store::Store;
+use solder_replica::DigestScope;
 use solder_replica::comparison::{Comparison, Verdict};
-use solder_replica::{DigestScope, PeerMessage};
 
 use super::EngineState;
 use super::alarms::WHOLE_CLUSTER;
@@ -167,20 +167,6 @@ impl EngineState {
         }
         self.conflict.comparison.record_keys(scope, hash);
         self.conflict.version += 1;
-
-        // Version 0.4 compares only these messages. It would take a sole voter for a majority.
-        let from = self.id();
-        if self.is_voter(from) && self.membership().voters.len() > 1 {
-            for to in self.replica.node().membership().members().filter(|id| *id != from) {
-                self.outbox.to_peers.push(PeerMessage::Digest { from, to, of: scope, hash });
-            }
-        }
-    }
-
-    pub(super) fn receive_checksum(&mut self, scope: DigestScope, from: NodeId, hash: u32) {
-        if matches!(scope, DigestScope::Keys { .. }) && !self.is_repairing() {
-            self.conflict.comparison.receive_keys(from, scope, hash);
-        }
     }
 
     /// Called at each tick.

@@ -121,10 +121,7 @@ impl EngineState {
     /// Handles the messages that are meant for the engine, and passes all others to Raft.
     fn handle_peer_message(&mut self, message: PeerMessage) {
         match message {
-            // A digest is a checksum of the sender's data, which is compared to detect corruption.
-            PeerMessage::Digest { from, of: subject, hash, .. } => {
-                self.receive_checksum(subject, from, hash)
-            }
+            PeerMessage::Digest { .. } => {}
             PeerMessage::LinkReport { from, broken, .. } => self.receive_link_report(from, broken),
             PeerMessage::LinkTest { from, peers, .. } => self.receive_link_test(from, peers),
             // A request to add a member must first pass checks that Raft cannot make, such as

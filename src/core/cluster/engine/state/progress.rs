@@ -137,12 +137,7 @@ impl Transfers {
         }
 
         if matches!(done, TransferDone::Rejected { .. }) {
-            log::warn!(
-                "the copied store has a gap in its history, so this member will copy it again. If \
-                 this repeats, the leader's store may be damaged. Choose another leader with \
-                 `solder move-leader`. If all boards have the gap, remove the history with \
-                 `solder compaction`"
-            );
+            log::warn!("the partial copy of the store is from another history, so it starts again");
         }
         if matches!(done, TransferDone::Finished { .. }) {
             self.finish_receiving();

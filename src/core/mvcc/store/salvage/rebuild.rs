@@ -196,7 +196,7 @@ impl Salvaged {
             leases: self.leases(remains, used)?,
         };
 
-        match self.store.finish_with_any_history(&tail)? {
+        match self.store.receive_finish(&tail)? {
             ReceiveResult::Done => Ok(()),
             _ => Err(StoreError::corrupt("the salvaged state is invalid")),
         }

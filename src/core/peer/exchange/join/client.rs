@@ -6,7 +6,7 @@
 //! 4. Send the request, and receive the member's decision.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,19 +19,14 @@ use solder_base::types::CallTimeouts;
 
 use super::error::Cause;
 use super::{JoinCredentials, JoinError};
-use crate::link::{
-    Resolver, greet_anonymously, read_frame, read_greeting, tcp, write_frame, write_greeting,
-};
+use crate::link::{Resolver, greet_anonymously, read_frame, tcp, write_frame};
 use crate::protocol::join_proof::{self, JoinVerifier, Role};
 use crate::protocol::{
-    Frame, Greeting, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, MEMBER_LIST_BYTES_MAX,
+    Frame, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, MEMBER_LIST_BYTES_MAX,
     ProofRejection, Purpose, with_timeout,
 };
 use crate::tls::handshake::HandshakeThread;
 use crate::tls::{PeerStream, PeerTlsError, verifier};
-
-/// One closed connection proves nothing, because the member may be stopping or overloaded.
-const VERSION_PROBES: usize = 2;
 
 /// Text from an unauthenticated peer is cut to this length, so that it cannot flood the log.
 const UNTRUSTED_CHARS_MAX: usize = 300;
@@ -204,31 +199,11 @@ impl JoinAttempt<'_> {
         client: &JoinClient,
         socket: Async<TcpStream>,
     ) -> Result<PeerStream, Cause> {
-        let address = socket.get_ref().peer_addr()?;
         let mut stream = self.handshake(client, socket).await?;
         let theirs =
             greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
 
-        let is_too_old = !theirs.supports_all_messages
-            || (theirs.predates_0_5() && self.runs_0_3(client, address).await?);
-        if is_too_old { Err(Cause::TooOld) } else { Ok(stream) }
-    }
-
-    /// Tells version 0.3 from 0.4 by a greeting whose purpose is new in 0.4. That version responds
-    /// with a refusal, whereas 0.3 closes the connection.
-    async fn runs_0_3(&self, client: &JoinClient, address: SocketAddr) -> Result<bool, Cause> {
-        for _ in 0..VERSION_PROBES {
-            let socket = tcp::connect_tcp(&[address], client.timeouts.acknowledgement).await?;
-            let mut stream = self.handshake(client, socket).await?;
-            write_greeting(&mut stream, &Greeting::anonymous(Purpose::Credentials, 0)).await?;
-
-            match read_greeting(&mut stream).await {
-                Ok(_) => return Ok(false),
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(true)
+        if theirs.is_too_old() { Err(Cause::TooOld) } else { Ok(stream) }
     }
 
     /// Starts TLS without a certificate, because this board has none yet.

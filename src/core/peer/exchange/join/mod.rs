@@ -21,8 +21,7 @@
 //!   connections.
 //! - Every step has a size limit and a timeout (`limits`).
 //! - A board does not join through a member that is too old (`protocol::version`), and a member
-//!   does not admit version 0.2 or older. A joining board of version 0.3 behaves exactly like one
-//!   of 0.4. So it becomes a learner, whose connections are refused until it is upgraded.
+//!   does not admit a board that is too old.
 //!
 //! Tokens, IDs and the member table are handled behind the `JoinHandler` trait.
 

@@ -179,7 +179,7 @@ impl JoinSession<'_> {
         mac: &[u8],
     ) -> Result<VerifiedJoin<'_>, ProofError> {
         // Unlike a refusal in the greeting, this error has a text that the board displays.
-        if !self.theirs.supports_all_messages {
+        if self.theirs.is_too_old() {
             return Err(ProofError::OlderVersion);
         }
 

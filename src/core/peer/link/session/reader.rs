@@ -11,7 +11,7 @@ use solder_replica::PeerMessage;
 use super::{InputError, PeerSession, SessionEnd, classify_error};
 use crate::link::PeerEvent;
 use crate::link::read_buffer::ReadBuffer;
-use crate::protocol::{CloseReason, Frame, version};
+use crate::protocol::{CloseReason, Frame};
 use crate::tls::PeerStream;
 
 /// How much input is discarded at a time. Every session reserves this space, so it is small.
@@ -119,13 +119,6 @@ impl PeerSession<'_> {
 
         // Messages are ignored once this board has ended the connection.
         if !self.connection.is_open() {
-            return Ok(());
-        }
-
-        if let PeerMessage::Response { number: version::PROBE_NUMBER, response, .. } = &message {
-            if version::is_response_of_0_3(response) {
-                self.peer.mark_too_old(self.connection.peer_start);
-            }
             return Ok(());
         }
 

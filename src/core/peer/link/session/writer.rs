@@ -11,18 +11,13 @@ use futures_lite::future;
 use futures_lite::io::{AsyncWriteExt, WriteHalf};
 
 use super::{PeerSession, SessionEnd, classify_error};
-use crate::protocol::{Frame, Purpose, WRITE_BYTES, version};
+use crate::protocol::{Frame, Purpose, WRITE_BYTES};
 use crate::tls::PeerStream;
 use crate::tls::stream::send;
 
 impl PeerSession<'_> {
     pub(super) async fn write_loop(&self, mut writer: WriteHalf<PeerStream>) -> SessionEnd {
         let mut out = Vec::new();
-        if self.is_urgent() && self.connection.predates_0_5 {
-            let probe = version::probe(self.shared.local.id, self.peer.id);
-            self.encode(&Frame::Message(probe), &mut out);
-        }
-
         loop {
             let messages = self.fill_batch(&mut out);
             if out.is_empty() {
@@ -76,7 +71,7 @@ impl PeerSession<'_> {
     fn batch_history(&self, out: &mut Vec<u8>) {
         let history = self.shared.raft.history.borrow();
         let mut sent = self.connection.sent_history.borrow_mut();
-        if !self.connection.predates_0_5 && history.supersedes(&sent) {
+        if history.supersedes(&sent) {
             sent.clone_from(&history);
             self.encode(&Frame::History(history.clone()), out);
         }
@@ -87,11 +82,7 @@ impl PeerSession<'_> {
         let mut queue = self.lane.queue.borrow_mut();
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
-            let Some(mut message) = queue.pop() else { break };
-            if self.connection.predates_0_5 {
-                message.downgrade_to_0_4();
-            }
-
+            let Some(message) = queue.pop() else { break };
             let is_encoded = self.encode(&Frame::Message(message), out);
             if is_encoded {
                 messages += 1;
