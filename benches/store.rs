@@ -25,6 +25,7 @@ use solder_base::types::{
     ProposalId, PutRequest, RangeRequest,
 };
 use solder_mvcc::store::{Backend, Lmdb, LmdbOptions, Options, RangeCursor, SliceLimits, Store};
+use test_support::store::StoreExt as _;
 
 const VALUE_BYTES: usize = 128;
 /// Each figure is the median of this many rounds.

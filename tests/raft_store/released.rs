@@ -18,6 +18,7 @@ use solder_base::types::{
 };
 use solder_mvcc::store::{Lmdb, LmdbOptions, Options, RevRecord};
 use tempfile::TempDir;
+use test_support::store::StoreExt as _;
 use test_support::{golden, repo_path, require};
 
 use crate::store::commands::{

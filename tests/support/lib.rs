@@ -32,6 +32,7 @@
 //! | Validate a response, or parse metrics | `openapi`, `prometheus` |
 //! | Measure a process's resource usage | `usage` |
 //! | Test the write-ahead log on an in-memory disk | `wal`, `sim_disk` |
+//! | Test the store on an in-memory database | [`store`] |
 //! | Select the deliberate bugs that a simulator must find | `bugs` |
 //!
 //! A failed test prints the logs of its servers, and the command that repeats it (`failure`).
@@ -65,6 +66,7 @@ pub mod service;
 mod setup;
 pub mod sim_disk;
 pub mod stop_flag;
+pub mod store;
 pub mod tls_setup;
 pub mod usage;
 pub mod wait;

@@ -4,3 +4,10 @@
 pub mod lease;
 pub mod store;
 pub mod watch;
+
+// The tests' in-memory database imports this crate by its name.
+#[cfg(test)]
+extern crate self as solder_mvcc;
+#[cfg(test)]
+#[path = "../../../tests/support/store/mod.rs"]
+pub mod test_support;

@@ -262,7 +262,8 @@ mod tests {
     use solder_base::types::{Bugs, ClusterId, Index, Payload, Term};
 
     use super::*;
-    use solder_mvcc::store::{Options, SimBackend};
+    use solder_mvcc::store::Options;
+    use test_support::store::{SimBackend, StoreExt as _};
 
     fn entry(term: u64, index: u64) -> Entry {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }

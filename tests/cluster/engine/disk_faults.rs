@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use solder_base::types::{Error, Revision};
 use solder_cluster::member::Member;
-use solder_mvcc::store::{Fault, SimBackend};
 use test_support::golden;
 use test_support::runtime::eventually;
 use test_support::sim_disk::Faults;
+use test_support::store::{Fault, SimBackend};
 
 use super::fixture::{
     SimStorage, get, put, spawn_put, wait_for_startup_writes, with_opened_member,

@@ -15,11 +15,12 @@ use solder_base::types::{
 use solder_cluster::board::Options;
 use solder_cluster::member::{FatalError, Member, OpenedMember};
 use solder_cluster::startup;
-use solder_mvcc::store::{RevRecord, SimBackend};
+use solder_mvcc::store::RevRecord;
 use solder_peer::Peers;
 use tempfile::{TempDir, tempdir};
 use test_support::runtime::{eventually, run, sleep_ms, spawn};
 use test_support::sim_disk::SimDisk;
+use test_support::store::SimBackend;
 
 /// The argument of `OpenedMember::start` for a member without peer connections.
 pub(crate) const NO_NETWORK: Option<Peers> = None;

@@ -11,6 +11,7 @@ use solder_base::types::{Command, Index, Payload};
 use solder_mvcc::store::{Lmdb, LmdbOptions, Options, Store};
 use solder_wal::{self as wal, StoreCheckpoint, WalDirectory};
 use test_support::client::b64;
+use test_support::store::StoreExt as _;
 use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::conflicts::{follow_advice, status_text};

@@ -13,13 +13,14 @@ use solder_base::types::{
     AlarmKind, Bugs, ClusterId, Entry, EntryId, HardState, Index, LeaseId, Membership,
     MembershipChange, NodeId, Revision, Term,
 };
-use solder_mvcc::store::{Backend, LmdbOptions, Options, SimBackend, Store};
+use solder_mvcc::store::{Backend, LmdbOptions, Options, Store};
 use solder_replica::snapshot::{
     BlockReader, RestoreOptions, RestoreReport, SnapshotCursor, SnapshotError, SnapshotScope,
     SnapshotSummary, next_chunk, restore, verify,
 };
 use solder_wal::{self as wal, Record, StoreCheckpoint, Wal, WalDirectory};
 use tempfile::TempDir;
+use test_support::store::SimBackend;
 
 use crate::store::commands::{
     checkpoint_lease, clear_alarm, compact, delete, grant_lease, membership_payload, put,

@@ -17,6 +17,7 @@ use solder_mvcc::store::{StoreError, TransferBase};
 use solder_replica::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
 use tempfile::TempDir;
 use test_support::golden;
+use test_support::store::StoreExt as _;
 
 use super::fixture::{
     LMDB_OPTIONS, OLD_CLUSTER, SAMPLE_LEASE, SnapshotFile, apply_sample_entries,

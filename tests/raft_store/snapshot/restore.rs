@@ -16,6 +16,7 @@ use solder_base::types::{
 use solder_mvcc::store::{ReadError, Store};
 use solder_replica::snapshot::{InternalKeys, RestoreOptions, count_keys};
 use test_support::golden;
+use test_support::store::StoreExt as _;
 
 use super::fixture::{
     NEW_CLUSTER, NEW_MEMBER, OLD_CLUSTER, OLD_MEMBER, SAMPLE_LEARNER, SAMPLE_LEASE, SnapshotFile,

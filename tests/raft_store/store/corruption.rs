@@ -22,10 +22,11 @@ use solder_base::types::{
     RangeRequest, Revision, SortOrder, SortTarget, limits,
 };
 use solder_mvcc::store::{
-    Lease, Options, RangeCursor, ReceiveResult, SimBackend, SliceLimits, Store, StoreError, Table,
-    TransferId, TransferSlice, TransferTail,
+    Lease, Options, RangeCursor, ReceiveResult, SliceLimits, Store, StoreError, Table, TransferId,
+    TransferSlice, TransferTail,
 };
 use test_support::random;
+use test_support::store::SimBackend;
 
 use super::commands::{
     checkpoint_lease, command_payload, compact, delete, delete_range, grant_lease,
@@ -254,7 +255,6 @@ fn assert_key_is_valid(row: &TableRow) {
 fn run_all_reads(store: &Store) {
     let _ = store.leases();
     let _ = store.members();
-    let _ = store.lease(LEASE);
     let _ = store.lease_keys(LEASE, None, 9);
 
     for sort_order in [SortOrder::None, SortOrder::Ascend, SortOrder::Descend] {

@@ -15,9 +15,10 @@ use solder_base::types::{
 };
 use solder_mvcc::store::{
     Backend, FlushJob, FlushReport, Lmdb, LmdbOptions, Options, RangeCursor, RevRecord,
-    RevisionHash, SimBackend, SliceLimits, Store, StoreError, Table, Transaction,
+    RevisionHash, SliceLimits, Store, StoreError, Table, Transaction,
 };
 use tempfile::TempDir;
+use test_support::store::{SimBackend, StoreExt as _};
 use test_support::wait;
 
 use super::commands::{self, command_payload};

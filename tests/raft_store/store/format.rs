@@ -25,8 +25,9 @@ use solder_base::types::{
     Term, TxnOp, TxnRequest, limits,
 };
 use solder_mvcc::store::{
-    Backend, LmdbOptions, Options, RevisionHash, SimBackend, SliceLimits, Store, Table, TransferId,
+    Backend, LmdbOptions, Options, RevisionHash, SliceLimits, Store, Table, TransferId,
 };
+use test_support::store::SimBackend;
 use test_support::{golden, repo_path};
 
 use super::commands::{

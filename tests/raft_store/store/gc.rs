@@ -12,9 +12,8 @@ use std::fs;
 
 use fastrand::Rng;
 use solder_base::types::{Command, KeyRange, KeyRev, Revision};
-use solder_mvcc::store::{
-    Fault, LmdbOptions, Options, ReceiveResult, SimBackend, StoreError, Table, TransferId,
-};
+use solder_mvcc::store::{LmdbOptions, Options, ReceiveResult, StoreError, Table, TransferId};
+use test_support::store::{Fault, SimBackend};
 
 use super::commands::{compact, delete, delete_range, put};
 use super::fixture::{

@@ -9,11 +9,11 @@ use std::{fs, thread};
 use fastrand::Rng;
 use solder_base::types::{ClusterId, KeyRev, LeaseId, NodeId, Revision};
 use solder_mvcc::store::{
-    Backend, CheckSource, Fault, LmdbOptions, Options, SimBackend, SliceLimits, StoreError, Table,
-    TransferBase,
+    Backend, CheckSource, LmdbOptions, Options, SliceLimits, StoreError, Table, TransferBase,
 };
 use tempfile::TempDir;
 use test_support::random;
+use test_support::store::{Fault, SimBackend};
 
 use super::commands::{add_user, compact, delete, grant_lease, put_with_lease};
 use super::fixture::{

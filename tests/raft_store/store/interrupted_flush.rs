@@ -13,9 +13,9 @@ use std::fmt::Write;
 
 use solder_base::types::{KeyRange, KeyRev, RangeRequest, SortOrder};
 use solder_mvcc::store::{
-    Fault, Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store, StoreError, Table,
-    TransferBase,
+    Options, RangeCursor, RevRecord, SliceLimits, Store, StoreError, Table, TransferBase,
 };
+use test_support::store::{Fault, SimBackend};
 
 use super::commands::delete_range;
 use super::fixture::{ALL_SYNCED, StoreFixture, hash_at, run_until_power_loss};

@@ -10,8 +10,9 @@ use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Entry, EntryId,
     KeyRange, KeyRev, LeaseId, OpOutcome, Outcome, Revision, Term, TxnOp, TxnOutcome, TxnRequest,
 };
-use solder_mvcc::store::{ApplyStatus, Options, SimBackend, SliceLimits, Store};
+use solder_mvcc::store::{ApplyStatus, Options, SliceLimits, Store};
 use test_support::golden;
+use test_support::store::SimBackend;
 
 use super::commands::{
     command_payload, delete_range, grant_lease, put, put_request, put_with_lease, revoke_lease,

@@ -7,12 +7,13 @@ use std::{env, fs};
 use fastrand::Rng;
 use solder_base::types::{Error, KeyRev, NodeId, Payload};
 use solder_mvcc::store::{
-    Fault, Lmdb, LmdbOptions, Options, Remains, Store, StoreError, Table, TransferBase,
+    Lmdb, LmdbOptions, Options, Remains, Store, StoreError, Table, TransferBase,
 };
 use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 use solder_replica::{
     PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage, TransferSession, jobs,
 };
+use test_support::store::Fault;
 use test_support::{program, random};
 
 use super::fixture::{ALL_SYNCED, LATEST, StoreFixture, temp_dir};

@@ -11,8 +11,9 @@
 use std::sync::Arc;
 
 use solder_base::types::{Entry, Index, Membership, NodeId};
-use solder_mvcc::store::{self, SimBackend, Store};
+use solder_mvcc::store::{self, Store};
 use test_support::checkers::event_log::INITIAL_REVISION;
+use test_support::store::{SimBackend, StoreExt as _};
 
 use super::SimResult;
 use super::node::{CLUSTER_ID, read_events_from};

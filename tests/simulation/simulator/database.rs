@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use solder_mvcc::store::{
-    Backend, CheckSource, CopyCheck, Inspection, Lmdb, LmdbOptions, SimBackend, Snapshot,
-    StoreError, TxnBody, Usage,
+    Backend, CheckSource, CopyCheck, Inspection, Lmdb, LmdbOptions, Snapshot, StoreError, TxnBody,
+    Usage,
 };
 use tempfile::TempDir;
+use test_support::store::SimBackend;
 
 pub struct Database {
     engine: Engine,

@@ -357,7 +357,8 @@ mod tests {
     use solder_base::types::{
         ClusterId, Command, EntryId, Membership, NodeId, ProposalId, PutRequest,
     };
-    use solder_mvcc::store::{Options, SimBackend};
+    use solder_mvcc::store::Options;
+    use test_support::store::{SimBackend, StoreExt as _};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //! and one synced write transaction at a time.
 //!
 //! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests
-//! (`sim_backend.rs`). A backend does not interpret the bytes that it stores.
+//! (`tests/support/store`). A backend does not interpret the bytes that it stores.
 
 use std::fs::File;
 use std::ops::ControlFlow;

@@ -74,11 +74,9 @@ mod record;
 mod row_cache;
 mod row_changes;
 mod salvage;
-mod sim_backend;
 mod slice_reader;
 mod sorted;
 mod state;
-mod test_access;
 mod transfer;
 mod txn;
 mod validate;
@@ -113,7 +111,6 @@ pub use recheck::{RecheckError, RecheckJob, RecheckScope, Rechecked, WalReader};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 pub use salvage::Salvaged;
 pub use salvage::{Loss, Remains};
-pub use sim_backend::{Fault, SimBackend};
 use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, KeyRev, Lineage, Membership, NodeId,
     Revision,

@@ -361,7 +361,8 @@ mod tests {
     use solder_base::types::LeaseId;
 
     use super::*;
-    use crate::store::{Backend, SimBackend};
+    use crate::store::Backend;
+    use crate::test_support::SimBackend;
 
     const KEYS: [&[u8]; 3] = [b"a", b"a\0", b"boards/kitchen/lamp"];
 

@@ -16,7 +16,8 @@ use solder_base::types::{
     PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
 use solder_cluster::join::{RegisteredBoard, Registrations};
-use solder_mvcc::store::{Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store};
+use solder_mvcc::store::{Options, RangeCursor, RevRecord, SliceLimits, Store};
+use test_support::store::{SimBackend, StoreExt as _};
 
 const TOKEN_BYTES: [u8; 16] = [0xab; 16];
 /// `TOKEN_BYTES` in hex, as it appears in the URL.

@@ -12,6 +12,7 @@ use solder_base::types::{
 use solder_mvcc::store::{Lmdb, LmdbOptions, Options, Store};
 use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 use tempfile::TempDir;
+use test_support::store::StoreExt as _;
 
 use super::Seed;
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use fastrand::Rng;
 use solder_base::types::{Entry, EntryId, LeaseId, Revision};
 use solder_mvcc::store::LmdbOptions;
+use test_support::store::StoreExt as _;
 
 use crate::store::commands::{
     add_user, command_payload, compact, delete, grant_lease, put_with_lease,

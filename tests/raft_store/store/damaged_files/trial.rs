@@ -14,6 +14,7 @@ use solder_mvcc::store::{
 };
 use solder_replica::snapshot::{self, Salvage, SnapshotCursor, SnapshotScope, next_chunk};
 use tempfile::TempDir;
+use test_support::store::StoreExt as _;
 
 use super::sample::{self, Damage, KEYS, LMDB_OPTIONS, Sample};
 use crate::snapshot::fixture::{with_sha256, write_wal};

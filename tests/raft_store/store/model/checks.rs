@@ -14,6 +14,7 @@ use solder_base::types::{
 use solder_mvcc::store::{
     RangeCursor, RangeTotals, ReadError, RecordRef, RevRecord, SliceLimits, Store, check_range,
 };
+use test_support::store::StoreExt as _;
 
 use super::driver::Driver;
 use super::faulty_store::FaultyStore;

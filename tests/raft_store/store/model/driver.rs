@@ -11,6 +11,7 @@ use solder_base::types::{
     Command, Entry, EntryId, Index, MembershipChange, Outcome, Payload, RoleChange, Term,
 };
 use solder_mvcc::store::{ApplyStatus, Store};
+use test_support::store::StoreExt as _;
 
 use super::faulty_store::{FaultyStore, Power};
 use super::generator::Generator;

@@ -9,10 +9,9 @@
 use std::sync::Arc;
 
 use solder_base::types::{Bugs, Index};
-use solder_mvcc::store::{
-    Backend, Fault, LmdbOptions, Options, SimBackend, SliceLimits, Store, StoreError,
-};
+use solder_mvcc::store::{Backend, LmdbOptions, Options, SliceLimits, Store, StoreError};
 use tempfile::TempDir;
+use test_support::store::{Fault, SimBackend};
 
 use super::generator::Generator;
 use crate::store::fixture::{

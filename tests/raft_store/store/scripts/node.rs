@@ -7,7 +7,8 @@
 //! history at a revision.
 
 use solder_base::types::{Command, Entry, Index, KeyRange, KeyRev, LeaseId, Revision, Term};
-use solder_mvcc::store::{ApplyStatus, Fault, Options, PinId, SimBackend};
+use solder_mvcc::store::{ApplyStatus, Options, PinId};
+use test_support::store::{Fault, SimBackend, StoreExt as _};
 
 use super::arguments::Arguments;
 use super::{ScriptResult, output};

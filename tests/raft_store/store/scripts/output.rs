@@ -14,6 +14,7 @@ use solder_base::types::{
     RangeAt, Revision, TxnOutcome,
 };
 use solder_mvcc::store::{Lease, RangeCursor, RevRecord, RevisionHash, SliceLimits, Store, Table};
+use test_support::store::StoreExt as _;
 
 use super::ScriptResult;
 use crate::store::fixture::{LIMITS, StoreFixture, hash_at};

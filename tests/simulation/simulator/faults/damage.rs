@@ -3,8 +3,9 @@
 //! The node finds the damage by using the data, or in a scan (see `node/repair.rs`).
 
 use solder_base::types::NodeId;
-use solder_mvcc::store::{SimBackend, Table};
+use solder_mvcc::store::Table;
 use test_support::sim_disk::{DamageKind, SimDisk};
+use test_support::store::SimBackend;
 
 use crate::simulator::node::NodeProcess;
 use crate::simulator::rng::RngExt;

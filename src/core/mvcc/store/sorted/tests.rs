@@ -11,9 +11,9 @@ use solder_base::types::{
 };
 
 use crate::store::{
-    Backend, Lmdb, LmdbOptions, Options, RangeCursor, ReadError, RevRecord, SimBackend,
-    SliceLimits, Store,
+    Backend, Lmdb, LmdbOptions, Options, RangeCursor, ReadError, RevRecord, SliceLimits, Store,
 };
+use crate::test_support::{SimBackend, StoreExt as _};
 
 const KEYS: usize = 2500;
 const LIMITS: SliceLimits = SliceLimits { rows: 50, bytes: 8 << 10 };

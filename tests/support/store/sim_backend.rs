@@ -10,8 +10,7 @@ use std::ops::Bound;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use fastrand::Rng;
-
-use super::{
+use solder_mvcc::store::{
     Backend, CheckSource, CopyCheck, Edit, Inspection, Row, RowVisitor, Rows, Snapshot, StoreError,
     Table, Transaction, TxnBody, Usage,
 };
@@ -42,7 +41,11 @@ struct Inner {
 
 impl Inner {
     fn check_readable(&self) -> Result<(), StoreError> {
-        if self.is_unreadable { Err(StoreError::corrupt("injected fault")) } else { Ok(()) }
+        if self.is_unreadable {
+            Err(StoreError::Corrupt { what: "injected fault".into() })
+        } else {
+            Ok(())
+        }
     }
 
     fn check_writable(&self) -> Result<(), StoreError> {
@@ -50,7 +53,7 @@ impl Inner {
     }
 }
 
-type Tables = [BTreeMap<Vec<u8>, Vec<u8>>; Table::COUNT];
+type Tables = [BTreeMap<Vec<u8>, Vec<u8>>; Table::Root as usize + 1];
 
 impl SimBackend {
     pub fn new() -> SimBackend {
