@@ -3,7 +3,7 @@
 //! Run it with `cargo bench --bench simulation`.
 
 #[allow(dead_code, reason = "the benchmark only runs clusters without faults")]
-#[path = "../tests/simulation/simulator/mod.rs"]
+#[path = "../tests/core/simulation/simulator/mod.rs"]
 mod simulator;
 
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! `solder snapshot salvage`. `tests/raft_store/snapshot/salvage.rs` covers the kinds of damage.
+//! `solder snapshot salvage`. `tests/core/replica/snapshot/salvage.rs` covers the kinds of damage.
 
 use std::fs;
 

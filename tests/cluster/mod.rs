@@ -1,7 +1,7 @@
 //! Real servers as members of a cluster: startup, membership, storage and faults.
 //!
 //! In `joining`, clusters form from a URL. Elsewhere, members get their peers from
-//! `--initial-cluster` and `member add`, as in etcd. `engine` is a separate test program.
+//! `--initial-cluster` and `member add`, as in etcd.
 
 mod auto_compaction;
 mod faults;

@@ -7,7 +7,7 @@ use std::env;
 
 use solder_base::types::Bug;
 
-/// The bugs that the cluster simulator in `tests/simulation` must find.
+/// The bugs that the cluster simulator in `tests/core/simulation` must find.
 pub const STORE_BUGS: [Bug; 18] = [
     Bug::VoteNotSynced,
     Bug::AckBeforeSync,

@@ -135,7 +135,7 @@ fn full_file_system_leaves_no_partial_file() {
     assert_eq!(recovered.last(), EntryId::new(1, 9));
 }
 
-/// This corrupts only some bytes. `tests/raft_store/wal/damage` corrupts every byte, on a simulated
+/// This corrupts only some bytes. `tests/core/wal/damage` corrupts every byte, on a simulated
 /// disk.
 #[test]
 #[ignore = "slow"]

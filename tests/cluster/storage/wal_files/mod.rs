@@ -1,5 +1,5 @@
 //! Tests of the write-ahead log (WAL) in real files, and of the `solder wal` commands.
-//! `tests/raft_store/wal` tests the WAL much more thoroughly on a simulated disk.
+//! `tests/core/wal` tests the WAL much more thoroughly on a simulated disk.
 
 mod directory;
 mod fixture;

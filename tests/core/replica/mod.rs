@@ -1,0 +1,3 @@
+//! Tests of snapshots. `tests/core/simulation` tests the replica itself.
+
+pub(crate) mod snapshot;
