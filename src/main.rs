@@ -5,13 +5,15 @@ use std::process::ExitCode;
 use solder_cli::Program;
 use solder_devices::Devices;
 use solder_services::Services;
+use solder_tools::Tools;
 
 pub(crate) static SOLDER: Program = Program {
+    name: "solder",
     commit: option_env!("SOLDER_COMMIT"),
     settings: &[&Devices, &Services],
     components: &[&Devices, &Services],
     backup_parts: &[&Devices, &Services],
-    commands: &[&Devices, &Services],
+    commands: &[&Devices, &Services, &Tools],
 };
 
 fn main() -> ExitCode {

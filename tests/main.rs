@@ -8,6 +8,9 @@ mod cli;
 mod cluster;
 mod daemon;
 mod devices;
+#[expect(dead_code, reason = "tests need only the list of extensions")]
+#[path = "../src/main.rs"]
+mod program;
 mod project;
 mod services;
 mod web_ui;

@@ -3,10 +3,15 @@
 #[macro_use(errln)]
 extern crate solder_process;
 
+pub mod api;
 mod backup;
 mod commands;
+#[cfg(feature = "gpio")]
+mod definitions;
 mod server;
 mod settings;
+#[cfg(feature = "gpio")]
+mod suggestions;
 
 /// The extension. Each module implements one of the core's traits for it.
 pub struct Devices;

@@ -3,10 +3,12 @@
 #[macro_use(errln)]
 extern crate solder_process;
 
+pub mod api;
 mod backup;
 mod commands;
 mod server;
 mod settings;
+mod singleton;
 
 /// The extension. Each module implements one of the core's traits for it.
 pub struct Services;

@@ -1,13 +1,20 @@
-//! The programs that run on top of the client. This crate is internal.
+//! The extension for the programs that run on top of the client: templates, mirrors, job queues,
+//! export and import, and the demo. This crate is internal.
 //!
-//! `solder-cli` parses their arguments and prints their results. A program that keeps running
-//! passes each result to a callback, and logs its problems to standard error.
+//! Each tool has a folder. A tool that keeps running passes each result to a callback from its
+//! module `command`, and logs its problems to standard error.
 
 #[macro_use(errln)]
 extern crate solder_process;
 
-pub mod mirror;
+mod argument_file;
+mod commands;
+mod demo;
+mod export;
+mod mirror;
 mod problem;
-pub mod queue;
-pub mod render;
-pub mod singleton;
+mod queue;
+mod render;
+
+/// The extension, which has only commands.
+pub struct Tools;

@@ -20,6 +20,11 @@ use solder_service_runtime::TASK_ERRORS_PREFIX;
 const TTL_S: i64 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// The prefix under which this board's commands report their problems.
+pub(crate) fn problems_prefix() -> String {
+    format!("{TASK_ERRORS_PREFIX}{}/", host_name())
+}
+
 /// The current problem of a command, if any, and the key that publishes it.
 pub(crate) struct ProblemReporter {
     key: Bytes,
@@ -30,7 +35,7 @@ pub(crate) struct ProblemReporter {
 impl ProblemReporter {
     /// `task` distinguishes this command from others on this machine.
     pub(crate) fn new(task: &str) -> ProblemReporter {
-        let key = format!("{TASK_ERRORS_PREFIX}{}/{task}", host_name()).into_bytes().into();
+        let key = format!("{}{task}", problems_prefix()).into_bytes().into();
         ProblemReporter { key, reason: RefCell::default(), changed: Signal::new() }
     }
 

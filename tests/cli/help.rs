@@ -38,7 +38,7 @@ fn the_main_help_fits_on_a_screen_and_leads_to_the_rest() {
 fn the_full_list_has_every_command() {
     let listed = Help::all_command_names();
 
-    let mut missing = solder_cli::leaf_commands();
+    let mut missing = solder_cli::checks::leaf_commands(&crate::program::SOLDER);
     missing.retain(|command| !listed.contains(command));
     missing.sort();
 
@@ -165,4 +165,15 @@ fn the_v2_api_points_to_the_v3_api() {
 
     assert_eq!(response.status, 404);
     assert_contains(response.text(), "/v3/kv/range");
+}
+
+#[test]
+fn every_command_has_an_example_and_its_everyday_flags() {
+    solder_cli::checks::assert_help_is_complete(&crate::program::SOLDER);
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_example_parses_alike_with_both_trees() {
+    solder_cli::checks::assert_examples_parse_alike(&crate::program::SOLDER);
 }

@@ -1,9 +1,10 @@
 //! Solder's command line: parses the arguments, runs the command and prints the result. This crate
 //! is internal.
 //!
-//! - `commands` has one module for each command, grouped by subject.
+//! - `commands` has one module for each of the core's commands, grouped by subject.
+//! - `extension` has the trait [`Commands`], with which an extension adds commands.
 //! - `output` formats responses, and writes to standard output and standard error.
-//! - `parser` turns the arguments into a command.
+//! - `parser` turns the arguments into a command, using the definitions that `tree` assembles.
 //! - `support` has the code that commands share, such as the client session and prompts.
 //!
 //! `output` and `support` do not import from `commands`.
@@ -11,6 +12,7 @@
 //! ```text
 //!   arguments --clap--> Command --+--> client commands (get, put, ..) --> Session --> output
 //!                                 +--> local commands (serve, join, wal, ..)
+//!                                 +--> an extension's commands
 //! ```
 //!
 //! Results go to standard output, and an error goes to standard error. With `-w json`, both are
@@ -24,17 +26,19 @@ extern crate solder_process;
 #[macro_use]
 mod output;
 
+pub mod checks;
 mod commands;
 mod extension;
 mod parser;
 mod program;
 mod support;
+mod tree;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::Subcommand;
 use solder_config::Dialect;
 pub use solder_process::error_codes;
 use solder_process::{
@@ -42,39 +46,33 @@ use solder_process::{
 };
 
 use self::commands::client;
+pub use self::commands::cluster::snapshot::reject_stdin;
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
-#[cfg(feature = "gpio")]
-use self::commands::gpio::{fail_safe, run_device};
-use self::commands::keys::export::{ExportArgs, import::ImportArgs};
+pub use self::commands::keys::put::read_value;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
+pub use self::commands::server::check_config::print_new_warnings;
 use self::commands::server::{
     as_etcd, check_config, check_downgrade, copy_config, purge_warning, reload, serve,
     upgrade_lock, wal,
 };
-use self::commands::singleton;
-use self::commands::tools::demo;
-pub use self::extension::Commands;
-// The other modules import the most common of these items from here, as in
-// `use crate::{Output, Session, go}`.
-use self::output::print::{Format, Response};
-use self::output::printer::{Printer, Report, print_notice};
-use self::output::{Output, error_format, help};
-pub use self::parser::{check_arguments, leaf_commands};
+#[cfg(feature = "gpio")]
+pub use self::commands::server::{crash, running_config};
+pub use self::extension::{Action, Commands, NamedList, Outline, Tip};
+pub use self::output::Output;
+pub use self::output::print::Format;
+use self::output::print::Response;
+use self::output::printer::print_notice;
+pub use self::output::printer::{Printer, Report};
+use self::output::{error_format, help};
+use self::parser::ParsedCommand;
 pub use self::program::Program;
-use self::support::globals::GlobalArgs;
-use self::support::session::{Session, os_bytes};
+pub use self::support::board_order::board_order;
+pub use self::support::context::{ClientNeeds, Context};
+pub use self::support::globals::{Endpoints, GlobalArgs};
+pub use self::support::long_running::LongRunning;
+pub use self::support::session::{Session, os_bytes};
 use self::support::systemd::config_copy;
-use self::support::{argument_file, values};
-
-/// A low-memory, etcd-compatible store for ARM boards, their devices and services.
-#[derive(Parser)]
-#[command(name = "solder", version)]
-struct Cli {
-    #[command(flatten)]
-    globals: GlobalArgs,
-    #[command(subcommand)]
-    command: Command,
-}
+pub use self::support::{prompt, values};
 
 #[derive(Subcommand)]
 enum Command {
@@ -140,29 +138,6 @@ enum Command {
     /// the board has either the old or the new data. If it has the old data, run the command again.
     #[command(after_help = help::AFTER_A_LOSS)]
     Recover(restore::recover::RecoverArgs),
-    /// Print keys as a text file for version control
-    ///
-    /// The file has the automations, limits and labels of devices, and your own keys. It leaves out
-    /// live state, the values of virtual numbers, commands, overrides, queued jobs, drains,
-    /// Solder's secrets, and all keys with a lease. To apply the file, run 'solder import FILE'.
-    ///
-    /// The exported keys must fit in memory.
-    Export(ExportArgs),
-    /// Apply a file from 'solder export'
-    ///
-    /// Solder checks the whole file first, and writes only the keys that differ. Up to 128 changes
-    /// and 1.5 MiB are applied atomically. An import never changes a key outside the file's prefix,
-    /// or a key that 'solder export' leaves out.
-    ///
-    /// If another client changes one of the keys, or the connection fails, the import stops and
-    /// lists what it has applied. Run it again to apply the rest.
-    ///
-    /// The check covers the server's size limits, your permissions, and the changed automations.
-    /// The keys under the file's prefix must fit in memory.
-    ///
-    /// If an import needs several transactions, it tries to keep together the changes of outputs
-    /// that read each other. A new limit is never written after the rules that it guards.
-    Import(ImportArgs),
     /// Log in to a cluster using a URL from 'solder access new'
     ///
     /// The command checks the CA's fingerprint in the URL, and saves the boards' addresses and
@@ -202,29 +177,10 @@ enum Command {
     /// The systemd service runs this command as root before each start. Device programs and 'solder
     /// fail-safe' use the copy, so that editing the config file cannot keep an output on.
     CopyConfig(copy_config::CopyConfigArgs),
-    /// Run the program configured for a device on this board
-    ///
-    /// The systemd service calls this command. Run it yourself to debug a device's program. It
-    /// reads the current config files, so you can test a change before you apply it. With sudo, the
-    /// program runs in the same systemd unit as it does for the service.
-    #[cfg(feature = "gpio")]
-    RunDevice(run_device::RunDeviceArgs),
-    /// Set outputs to their safe level after a server crash
-    ///
-    /// The systemd service runs this command automatically. With another supervisor, run it
-    /// whenever the server exits, as the server's user and with its RUNTIME_DIRECTORY. Without that
-    /// directory, give it the server's --data-dir, and the --config-file as it was at the server's
-    /// last start or successful reload.
-    #[cfg(feature = "gpio")]
-    FailSafe(fail_safe::FailSafeArgs),
-    #[command(hide = true)]
-    Singleton(singleton::SingletonArgs),
     #[command(hide = true)]
     UpgradeLock(upgrade_lock::UpgradeLockArgs),
     #[command(hide = true)]
     PurgeWarning,
-    /// Start a temporary cluster on this machine.
-    Demo(demo::DemoArgs),
     /// Bootstrap a new cluster with a discovery URL.
     #[command(subcommand)]
     Discovery(discovery::DiscoveryCommand),
@@ -240,29 +196,30 @@ enum Command {
     Man(help::ManArgs),
 }
 
-impl Command {
-    /// Whether the command's output is part of a server's log, which `SOLDER_WRITE_OUT` does not
-    /// affect.
-    fn writes_server_log(&self) -> bool {
-        let is_in_service = || config_copy::own_invocation().is_some();
-        match self {
-            Command::Serve(_) | Command::Discovery(discovery::DiscoveryCommand::Serve(_)) => true,
-            Command::Reload | Command::CopyConfig(_) => is_in_service(),
-            #[cfg(feature = "gpio")]
-            Command::FailSafe(_) => is_in_service(),
-            _ => false,
-        }
+struct Cli;
+
+impl clap::CommandFactory for Cli {
+    fn command() -> clap::Command {
+        tree::as_defined(false)
+    }
+
+    fn command_for_update() -> clap::Command {
+        tree::as_defined(false)
     }
 }
 
-/// The commands of etcdctl, for when the binary is called by that name.
-#[derive(Parser)]
-#[command(name = "etcdctl", version, about = "Run etcdctl's commands with Solder")]
-struct EtcdctlCli {
-    #[command(flatten)]
-    globals: GlobalArgs,
-    #[command(subcommand)]
-    command: client::ClientCommand,
+mod argument_file {
+    use std::ffi::OsString;
+
+    pub(crate) fn expand(args: Vec<OsString>) -> crate::CliResult<Vec<OsString>> {
+        crate::Program::running().expand_arguments(args)
+    }
+}
+
+/// A parsed command of the core or of an extension.
+enum AnyCommand {
+    Core(Box<Command>),
+    Extension(Action),
 }
 
 pub fn main(program: &'static Program) -> ExitCode {
@@ -290,7 +247,7 @@ fn parse_and_run() -> CliResult {
 
     let args: Vec<OsString> = std::env::args_os().collect();
     set_error_format(&args);
-    let mut args = argument_file::expand(args)?;
+    let mut args = Program::running().expand_arguments(args)?;
     let dialect = as_etcd::dialect(name, &args);
     if dialect == Dialect::Etcd {
         if as_etcd::asks_for_version(&args) {
@@ -311,81 +268,77 @@ fn parse_and_run() -> CliResult {
     solder_daemon::return_free_pages();
     set_error_format(&parsed.args);
 
-    if as_etcdctl {
-        let (cli, _): (EtcdctlCli, _) = parser::extract(parsed.matches, &parsed.args, as_etcdctl)?;
-        return client::run(cli.command, cli.globals, as_etcdctl);
+    let ParsedCommand { globals, command, path } =
+        parser::extract(parsed.matches, &parsed.args, as_etcdctl)?;
+    let mut context = Context::new(globals, as_etcdctl);
+    if writes_server_log(&path) {
+        let format = error_format::requested(&parsed.args, None);
+        context.printer = Printer::new(format);
+        error_format::set(format);
+    } else if !as_etcdctl {
+        error_format::set(context.globals.format());
     }
 
-    let (cli, leaf_name): (Cli, _) = parser::extract(parsed.matches, &parsed.args, as_etcdctl)?;
-    let format = if cli.command.writes_server_log() {
-        error_format::requested(&parsed.args, None)
-    } else {
-        // Only client commands reject an unknown format.
-        cli.globals.style().map_or(Format::Simple, |style| style.format)
+    let result = match command {
+        AnyCommand::Core(command) => run(*command, dialect, context),
+        AnyCommand::Extension(action) => action(context),
     };
-    error_format::set(format);
+    if !as_etcdctl && only_reads(&path) { result.map_err(CliError::of_read) } else { result }
+}
 
-    let result = run(cli, dialect, Printer::new(format));
-    if READING_COMMANDS.contains(&&*leaf_name) { result.map_err(CliError::of_read) } else { result }
+/// Whether the command's output is part of a server's log, which `SOLDER_WRITE_OUT` does not affect.
+fn writes_server_log(path: &str) -> bool {
+    let steps = Program::running().listed(|outline| outline.service_steps);
+    let is_step = ["reload", "copy-config"].iter().chain(steps).any(|&step| step == path);
+    matches!(path, "serve" | "discovery serve")
+        || (is_step && config_copy::own_invocation().is_some())
+}
+
+fn only_reads(path: &str) -> bool {
+    let last_word = path.rsplit(' ').next();
+    let added = Program::running().listed(|outline| outline.reading);
+    READING_COMMANDS.iter().chain(added).any(|&word| Some(word) == last_word)
 }
 
 /// The last words of the commands that change nothing in the cluster. If any other command gets no
 /// response, its outcome is unknown.
 const READING_COMMANDS: &[&str] = &[
-    "automations",
     "backup",
-    "export",
     "get",
     "hashkv",
     "health",
-    "history",
     "list",
     "login",
     "ls",
-    "render",
-    "resolve",
     "save",
     "status",
     "timetolive",
     "watch",
-    "why",
-    "wires",
 ];
 
-/// Runs a command outside etcdctl mode. Client commands get their printer from their session.
-fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
-    match args.command {
+/// Runs one of the core's commands.
+fn run(command: Command, dialect: Dialect, context: Context) -> CliResult {
+    let printer = context.printer;
+    match command {
         Command::Serve(flags) => serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon),
         Command::Join(args) => join::run(args, printer),
-        Command::Backup(backup) => snapshot::full::run(backup, args.globals, printer),
-        Command::Export(export) => {
-            client::run(client::ClientCommand::Export(export), args.globals, false)
-        }
-        Command::Import(import) => {
-            client::run(client::ClientCommand::Import(import), args.globals, false)
-        }
+        Command::Backup(backup) => snapshot::full::run(backup, context.globals, printer),
         Command::Restore(args) => restore::run(&args, printer),
         Command::Recover(args) => restore::recover::run(&args, printer),
-        Command::Login(login_args) => login::run(login_args, &args.globals, printer),
-        Command::Logout(logout_args) => login::logout(logout_args, &args.globals, printer),
-        Command::Reload => reload::run(args.globals, printer),
+        Command::Login(login_args) => login::run(login_args, &context.globals, printer),
+        Command::Logout(logout_args) => login::logout(logout_args, &context.globals, printer),
+        Command::Reload => reload::run(context.globals, printer),
         Command::CopyConfig(args) => copy_config::run(&args, printer).map_err(CliError::daemon),
         Command::CheckDowngrade(args) => check_downgrade::run(&args, printer),
         Command::CheckConfig(args) => {
             check_config::run(args, dialect, printer).map_err(CliError::daemon)
         }
-        #[cfg(feature = "gpio")]
-        Command::RunDevice(args) => run_device::run(&args, printer),
-        #[cfg(feature = "gpio")]
-        Command::FailSafe(args) => fail_safe::run(&args, printer),
-        Command::Singleton(args) => singleton::run(&args),
         Command::PurgeWarning => purge_warning::run(),
-        Command::UpgradeLock(lock) => async_io::block_on(upgrade_lock::run(&lock, args.globals)),
-        Command::Demo(args) => demo::run(args, printer).map_err(CliError::daemon),
-        Command::Discovery(command) => discovery::run(command, args.globals),
+        Command::UpgradeLock(lock) => async_io::block_on(upgrade_lock::run(&lock, context.globals)),
+        Command::Discovery(command) => discovery::run(command, context.globals),
         Command::Wal(command) => wal::run(command, printer).map_err(CliError::daemon),
-        Command::Client(command) => client::run(command, args.globals, false),
-        Command::Completion(args) => help::completion(&args, parser::full_tree(false)),
-        Command::Man(args) => help::man(&args, parser::full_tree(false), printer),
+        Command::Client(command) => client::run(command, context.globals, context.as_etcdctl),
+        Command::Completion(args) => help::completion(&args, tree::full(false)),
+        Command::Man(args) => help::man(&args, tree::full(false), printer),
     }
 }

@@ -8,18 +8,18 @@
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::{iter, mem, thread};
+use std::{iter, thread};
 
-use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::error::{ContextKind, ErrorKind};
-use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches, Subcommand as _};
+use clap::{ArgMatches, FromArgMatches as _};
 use solder_base::input;
 
-use crate::commands::client::ClientCommand;
 use crate::output::error_format;
 use crate::output::help::{self, Topic};
-use crate::support::{flags, secrets, tips, values, verbs};
-use crate::{Cli, CliError, CliResult, Command, ErrorCode, EtcdctlCli, GlobalArgs, Status};
+use crate::support::{flags, secrets, tips, values};
+use crate::{
+    AnyCommand, CliError, CliResult, Command, ErrorCode, GlobalArgs, Program, Status, tree,
+};
 
 /// As large as the main thread's stack. An unoptimized parser overflows the default size.
 const STACK_BYTES: usize = 8 << 20;
@@ -28,6 +28,13 @@ pub(crate) struct ParsedLine {
     /// The normalized arguments, without the program's name.
     pub(crate) args: Vec<OsString>,
     pub(crate) matches: Result<ArgMatches, clap::Error>,
+}
+
+pub(crate) struct ParsedCommand {
+    pub(crate) globals: GlobalArgs,
+    pub(crate) command: AnyCommand,
+    /// The command's full name, such as `member add`.
+    pub(crate) path: String,
 }
 
 /// Parses a command line. `args[0]` is the program's name.
@@ -46,7 +53,7 @@ pub(crate) fn parse_on_own_thread(args: Vec<OsString>, as_etcdctl: bool) -> Pars
     }
 }
 
-fn parse_pruned(args: &[OsString], as_etcdctl: bool) -> Option<ParsedLine> {
+pub(crate) fn parse_pruned(args: &[OsString], as_etcdctl: bool) -> Option<ParsedLine> {
     // `del a —ttl` must be an error instead of a range, although only other commands have `--ttl`.
     if words(args).any(|word| input::typographic_flag(word).is_some()) {
         return None;
@@ -54,14 +61,14 @@ fn parse_pruned(args: &[OsString], as_etcdctl: bool) -> Option<ParsedLine> {
 
     // If this word is really the value of a flag, as in `--user lock get a`, the attempt fails.
     let args = solder_config::normalize_args(args.to_vec());
-    let name = words(&args).find(|word| Command::has_subcommand(word))?;
+    let name = words(&args).find(|word| tree::has_command(word))?;
 
-    let parsed = parse_with(pruned_tree(name, as_etcdctl)?, args);
+    let parsed = parse_with(tree::pruned(name, as_etcdctl)?, args);
     parsed.matches.is_ok().then_some(parsed)
 }
 
-fn parse_full(args: Vec<OsString>, as_etcdctl: bool) -> ParsedLine {
-    let tree = full_tree(as_etcdctl);
+pub(crate) fn parse_full(args: Vec<OsString>, as_etcdctl: bool) -> ParsedLine {
+    let tree = tree::full(as_etcdctl);
     let args = flags::normalize_dashes(args.into_iter(), &tree);
     parse_with(tree, solder_config::normalize_args(args))
 }
@@ -82,131 +89,19 @@ fn parse_with(tree: clap::Command, args: Vec<OsString>) -> ParsedLine {
     ParsedLine { args, matches }
 }
 
-/// The global flags and the top-level command `name`.
-fn pruned_tree(name: &str, as_etcdctl: bool) -> Option<clap::Command> {
-    let root = clap::Command::new("solder").subcommand_required(true);
-
-    // A client command is found without building the server's long list of flags.
-    let mut candidates = if as_etcdctl || ClientCommand::has_subcommand(name) {
-        ClientCommand::augment_subcommands(root.clone())
-    } else {
-        Command::augment_subcommands(root.clone())
-    };
-    let command = mem::take(candidates.find_subcommand_mut(name)?);
-
-    Some(adapt_syntax(GlobalArgs::augment_args(root).subcommand(command), as_etcdctl))
-}
-
-/// All commands, with their descriptions.
-pub(crate) fn full_tree(as_etcdctl: bool) -> clap::Command {
-    let tree = if as_etcdctl { EtcdctlCli::command() } else { Cli::command() };
-    let tree = adapt_syntax(secrets::hide_variables(tree), as_etcdctl);
-    if as_etcdctl {
-        return tree;
-    }
-
-    let tree = hide_global_flags(tree);
-    #[cfg(feature = "gpio")]
-    let tree = tree.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
-    tree
-}
-
-/// Applies the differences between what `solder` and `etcdctl` accept.
-fn adapt_syntax(tree: clap::Command, as_etcdctl: bool) -> clap::Command {
-    if as_etcdctl {
-        flags::etcdctl_environment(tree)
-    } else {
-        tree.mut_args(accept_any_format).mut_subcommands(verbs::add_aliases)
-    }
-}
-
-/// The full names of the commands that have no subcommands, such as `member add`. Tests use this
-/// list to cover every command.
-pub fn leaf_commands() -> Vec<String> {
-    fn leaves(command: &clap::Command) -> Vec<String> {
-        let name = command.get_name();
-        if !command.has_subcommands() {
-            return vec![name.to_owned()];
-        }
-        command.get_subcommands().flat_map(leaves).map(|leaf| format!("{name} {leaf}")).collect()
-    }
-
-    full_tree(false).get_subcommands().flat_map(leaves).collect()
-}
-
-/// Lets `--write-out` parse even if it is not UTF-8, so that no value of its variable can keep the
-/// server from starting. Commands that need the format validate it later.
-fn accept_any_format(argument: clap::Arg) -> clap::Arg {
-    if argument.get_long() != Some("write-out") {
-        return argument;
-    }
-    let lossy = OsStringValueParser::new().map(|name| name.to_string_lossy().into_owned());
-    argument.value_parser(lossy)
-}
-
-/// The commands that ignore the client options, such as `--endpoints`.
-const LOCAL_COMMANDS: &[&str] = &[
-    "serve",
-    "join",
-    "restore",
-    "recover",
-    "login",
-    "logout",
-    "check-config",
-    "check-downgrade",
-    "reload",
-    "copy-config",
-    "singleton",
-    "demo",
-    "wal",
-    "completion",
-    "man",
-    #[cfg(feature = "gpio")]
-    "run-device",
-    #[cfg(feature = "gpio")]
-    "fail-safe",
-];
-
-/// Hides the flags for endpoints in the help of commands that do not connect to a server.
-fn hide_global_flags(mut command: clap::Command) -> clap::Command {
-    let globals = command.get_arguments().filter(|argument| argument.is_global_set());
-    let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
-    let hide = |command: clap::Command| command.args(&hidden);
-
-    for name in LOCAL_COMMANDS {
-        command = command.mut_subcommand(name, hide);
-    }
-    command.mut_subcommand("discovery", |discovery| discovery.mut_subcommand("serve", hide))
-}
-
-/// Parses the arguments after `solder` without running the command, and returns the error message
-/// if they are invalid. Tests use this to check the manual.
-pub fn check_arguments(args: &[String]) -> Result<(), String> {
-    let args = iter::once("solder").chain(args.iter().map(String::as_str)).map(OsString::from);
-    let parsed = parse_on_own_thread(args.collect(), false);
-
-    match parsed.matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Err(error) if error.use_stderr() && general_topic(&parsed.args).is_none() => {
-            Err(error.render().to_string())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Converts the matches, and also returns the last word of the command's name. For a request for
-/// help or the version, prints the text and exits successfully.
-pub(crate) fn extract<T: FromArgMatches>(
+/// Converts the matches. For a request for help or the version, prints the text and exits
+/// successfully.
+pub(crate) fn extract(
     matches: Result<ArgMatches, clap::Error>,
     args: &[OsString],
     as_etcdctl: bool,
-) -> CliResult<(T, String)> {
-    let convert = |matches| Ok((T::from_arg_matches(&matches)?, leaf_name(&matches)));
-    let error: clap::Error = match matches.and_then(convert) {
+) -> CliResult<ParsedCommand> {
+    let error = match matches.and_then(|matches| convert(&matches)) {
         Ok(parsed) => return Ok(parsed),
         Err(error) => error,
     };
 
-    let tree = full_tree(as_etcdctl);
+    let tree = tree::full(as_etcdctl);
     let command = named_command(&tree, args);
     let text = match (general_topic(args), error.kind()) {
         (Some(topic), _) => help::render(tree, &topic, help::terminal_width()),
@@ -226,8 +121,20 @@ pub(crate) fn extract<T: FromArgMatches>(
     std::process::exit(0)
 }
 
+pub(crate) fn convert(matches: &ArgMatches) -> Result<ParsedCommand, clap::Error> {
+    let globals = GlobalArgs::from_arg_matches(matches)?;
+    let levels = iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    let path: Vec<&str> = levels.map(|(name, _)| name).collect();
+
+    let command = match path.first().and_then(|name| Program::running().owner_of(name)) {
+        Some(extension) => AnyCommand::Extension(extension.parse(matches)?),
+        None => AnyCommand::Core(Box::new(Command::from_arg_matches(matches)?)),
+    };
+    Ok(ParsedCommand { globals, command, path: path.join(" ") })
+}
+
 /// Recognizes the requests for help that are not about one command, which clap does not know.
-fn general_topic(args: &[OsString]) -> Option<Topic> {
+pub(crate) fn general_topic(args: &[OsString]) -> Option<Topic> {
     match args {
         [help, topic] => match (help.to_str()?, topic.to_str()?) {
             ("help" | "--help" | "-h", "--all" | "-a") => Some(Topic::AllCommands),
@@ -281,14 +188,6 @@ fn starts_with_flag(word: &str, flag: &clap::Arg) -> bool {
     }
 }
 
-fn leaf_name(matches: &ArgMatches) -> String {
-    match matches.subcommand() {
-        Some((_, inner)) if inner.subcommand().is_some() => leaf_name(inner),
-        Some((name, _)) => name.to_owned(),
-        None => String::new(),
-    }
-}
-
 /// Explains a command or flag that only etcdctl has. Uses clap's message for any other mistake.
 fn usage_error(
     error: clap::Error,
@@ -324,20 +223,17 @@ fn usage_error(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checks::assert_trees_agree;
+    use crate::program::start_core;
 
-    fn split(line: &str) -> Vec<OsString> {
-        let words = shlex::split(line.trim_start_matches("sudo ")).expect("valid quoting");
-        words.into_iter().take_while(|word| word != ">").map(OsString::from).collect()
-    }
-
-    fn assert_trees_agree(line: &str) {
-        let full = parse_full(split(line), false).matches.expect(line);
-        let pruned = parse_pruned(&split(line), false).expect(line).matches.expect(line);
-        assert_eq!(pruned.subcommand(), full.subcommand(), "{line}");
+    fn parse_line(line: &str) -> Result<ArgMatches, clap::Error> {
+        start_core();
+        parse(line.split(' ').map(OsString::from).collect(), false).matches
     }
 
     #[test]
     fn valid_commands_need_only_the_pruned_tree() {
+        start_core();
         assert_trees_agree("solder --endpoints a:1 get lock --prefix=true");
         assert_trees_agree("solder lease ls");
         assert_trees_agree("solder put temperature -5");
@@ -346,19 +242,12 @@ mod tests {
 
     #[test]
     fn a_flag_value_may_be_the_name_of_another_command() {
-        let matches = parse(split("solder --user lock get a"), false).matches.expect("valid");
+        let matches = parse_line("solder --user lock get a").expect("valid");
         assert_eq!(matches.subcommand_name(), Some("get"));
     }
 
     #[test]
     fn rejects_a_typographic_flag_of_another_command() {
-        assert!(parse(split("solder del a —ttl"), false).matches.is_err());
-    }
-
-    #[test]
-    #[cfg(feature = "gpio")]
-    #[ignore = "slow"]
-    fn every_example_parses_alike_with_both_trees() {
-        help::EXAMPLES.lines().for_each(assert_trees_agree);
+        assert!(parse_line("solder del a —ttl").is_err());
     }
 }

@@ -1,3 +1,63 @@
-//! The commands for devices.
+//! The commands for devices. `top_level` lists them, and each has a module of its own.
 
-impl solder_cli::Commands for crate::Devices {}
+#[cfg(feature = "gpio")]
+mod fail_safe;
+#[cfg(feature = "gpio")]
+mod gpio;
+#[cfg(feature = "gpio")]
+mod guards;
+mod outline;
+#[cfg(feature = "gpio")]
+mod run_device;
+#[cfg(feature = "gpio")]
+mod server_settings;
+#[cfg(feature = "gpio")]
+mod top_level;
+
+#[cfg(feature = "gpio")]
+use clap::{ArgMatches, FromArgMatches as _, Subcommand as _};
+use solder_base::types::Bytes;
+#[cfg(feature = "gpio")]
+use solder_cli::{Action, Session};
+use solder_cli::{Commands, Outline};
+use solder_client::rpc::WireEnds;
+use solder_device_logic::{DeviceName, KeyPart};
+use solder_process::{CliError, CliResult};
+
+use self::outline::OUTLINE;
+#[cfg(feature = "gpio")]
+use self::top_level::DevicesCommand;
+
+impl Commands for crate::Devices {
+    fn outline(&self) -> &'static Outline {
+        &OUTLINE
+    }
+
+    #[cfg(feature = "gpio")]
+    fn has_command(&self, name: &str) -> bool {
+        DevicesCommand::has_subcommand(name)
+    }
+
+    #[cfg(feature = "gpio")]
+    fn define(&self, root: clap::Command) -> clap::Command {
+        DevicesCommand::augment_subcommands(root)
+    }
+
+    #[cfg(feature = "gpio")]
+    fn parse(&self, matches: &ArgMatches) -> Result<Action, clap::Error> {
+        let command = DevicesCommand::from_arg_matches(matches)?;
+        Ok(Box::new(|context| command.run(context)))
+    }
+
+    #[cfg(feature = "gpio")]
+    fn confirm_reload(&self, session: &Session) -> CliResult {
+        async_io::block_on(crate::definitions::meaning::confirm_reload(session))
+    }
+
+    fn rule_key(&self, WireEnds { input, output }: &WireEnds) -> Option<CliResult<Bytes>> {
+        Some(match DeviceName::parse(output) {
+            Some(output) => Ok(output.key(&KeyPart::from_automation_id(input))),
+            None => Err(CliError::other(format!("{output:?} is not the name of a device"))),
+        })
+    }
+}

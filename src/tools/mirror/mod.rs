@@ -22,6 +22,7 @@
 //! checkpoint is a key at the target that records how far the copy has got.
 
 mod checkpoint;
+pub(crate) mod command;
 mod compare;
 mod follow;
 mod identity;
@@ -38,9 +39,9 @@ use std::cell::Cell;
 
 use async_io::Timer;
 use futures_lite::future::or;
+use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, Options};
-use solder_cluster::auth::MIRROR_PREFIX;
 use solder_process::backoff::{Backoff, RECONNECT};
 use solder_process::{CliError, CliResult, ErrorCode, child, go};
 use solder_programs::alert::ALERTS;
@@ -48,10 +49,10 @@ use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};
-pub use self::preflight::ExistingKeys;
+pub(crate) use self::preflight::ExistingKeys;
 use self::preflight::Start;
-pub use self::remote::Remote;
-pub use self::report::{MirrorEvent, MirrorReport};
+pub(crate) use self::remote::Remote;
+pub(crate) use self::report::{MirrorEvent, MirrorReport};
 use self::route::{MirrorError, MirrorResult, OnSide, Route, Side};
 use self::writer::{BatchWriter, Counts};
 use crate::problem::ProblemReporter;
@@ -60,14 +61,14 @@ use crate::problem::ProblemReporter;
 const ATTEMPTS_MAX: u32 = 15;
 
 /// What to copy, and how.
-pub struct MirrorOptions {
-    pub remote: Remote,
-    pub prefix: Bytes,
+pub(crate) struct MirrorOptions {
+    pub(crate) remote: Remote,
+    pub(crate) prefix: Bytes,
     /// The remote cluster is the target, and not the source.
-    pub to_remote: bool,
+    pub(crate) to_remote: bool,
     /// Copy the current keys and leases, and then return.
-    pub once: bool,
-    pub existing: ExistingKeys,
+    pub(crate) once: bool,
+    pub(crate) existing: ExistingKeys,
 }
 
 /// Mirror checkpoints, problem reports and alerts describe the cluster that stores them, so they
@@ -78,7 +79,7 @@ fn is_copied(key: &[u8]) -> bool {
 }
 
 /// Names the keys under a prefix, for messages.
-pub fn describe_keys(prefix: &[u8]) -> String {
+pub(crate) fn describe_keys(prefix: &[u8]) -> String {
     if prefix.is_empty() { "all keys".to_owned() } else { go::quote(prefix) }
 }
 
@@ -99,7 +100,7 @@ struct Mirror<'a> {
 }
 
 /// Mirrors between the cluster of `client` and the remote cluster.
-pub async fn run(
+pub(crate) async fn run(
     options: &MirrorOptions,
     client: &Client,
     on_report: &dyn Fn(&MirrorReport<'_>) -> CliResult,

@@ -21,7 +21,7 @@ use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied};
 
 /// What to do about keys of the target that did not come from this source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum ExistingKeys {
+pub(crate) enum ExistingKeys {
     Refuse,
     Overwrite,
     Merge,

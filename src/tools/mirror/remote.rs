@@ -42,9 +42,9 @@ pub(super) fn advice(kind: ErrorKind, has_responded: bool) -> Option<&'static st
 }
 
 /// The settings for connecting to the remote cluster. Each attempt of the mirror connects again.
-pub struct Remote {
-    pub options: Options,
-    pub login: Option<AuthenticateRequest>,
+pub(crate) struct Remote {
+    pub(crate) options: Options,
+    pub(crate) login: Option<AuthenticateRequest>,
 }
 
 impl Remote {

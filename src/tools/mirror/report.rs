@@ -5,20 +5,20 @@ use serde::Serialize;
 use super::writer::Counts;
 
 #[derive(Serialize)]
-pub struct MirrorReport<'a> {
+pub(crate) struct MirrorReport<'a> {
     #[serde(flatten)]
-    pub event: MirrorEvent,
-    pub source: &'a str,
-    pub target: &'a str,
+    pub(crate) event: MirrorEvent,
+    pub(crate) source: &'a str,
+    pub(crate) target: &'a str,
     /// The revision of the source that the target has reached.
-    pub revision: i64,
+    pub(crate) revision: i64,
     #[serde(skip)]
-    pub prefix: &'a [u8],
+    pub(crate) prefix: &'a [u8],
 }
 
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
-pub enum MirrorEvent {
+pub(crate) enum MirrorEvent {
     /// All keys were compared, and the differences were written.
     Compared(Counts),
     /// The target is up to date, and follows the source.

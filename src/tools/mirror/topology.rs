@@ -12,8 +12,8 @@
 //! `.on(side)` names the cluster in a request's error.
 
 use solder_base::types::KeyRange;
+use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_client::rpc::{KeyValue, ResponseHeader};
-use solder_cluster::auth::MIRROR_PREFIX;
 use solder_process::{go, store};
 
 use super::checkpoint::{self, Checkpoint, HistoryMark};

@@ -39,7 +39,7 @@ pub(super) fn fits_transaction(changes: usize, bytes: usize) -> bool {
 /// How many keys the mirror has changed at the target.
 #[derive(Clone, Copy, Default, derive_more::Display, serde::Serialize)]
 #[display("{written} written, {deleted} deleted")]
-pub struct Counts {
+pub(crate) struct Counts {
     written: usize,
     deleted: usize,
 }

@@ -74,11 +74,11 @@ impl KeyKind {
 }
 
 #[derive(Clone)]
-pub struct QueueName(pub String);
+pub(crate) struct QueueName(pub(crate) String);
 
 #[derive(Debug, thiserror::Error)]
 #[error("a queue name must be a word without a slash, such as photos")]
-pub struct QueueNameError;
+pub(crate) struct QueueNameError;
 
 impl FromStr for QueueName {
     type Err = QueueNameError;
@@ -94,8 +94,8 @@ impl FromStr for QueueName {
 
 /// The content of a `tries` key.
 #[derive(Default)]
-pub struct Attempts {
-    pub count: u32,
+pub(crate) struct Attempts {
+    pub(crate) count: u32,
     pub(super) reason: String,
 }
 
@@ -109,9 +109,9 @@ impl Attempts {
 }
 
 /// One queue. Its requests are in `job`, `transitions` and `failed`.
-pub struct Queue<'a> {
-    pub client: &'a Client,
-    pub name: String,
+pub(crate) struct Queue<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) name: String,
 }
 
 pub(super) type ClientResult<T = ()> = Result<T, ClientError>;

@@ -18,16 +18,16 @@ const PREVIEW_CHARS: usize = 60;
 
 /// How many keys of each kind a queue has.
 #[derive(Default)]
-pub struct KeyCounts {
-    pub jobs: u64,
-    pub taken: u64,
-    pub failed: u64,
+pub(crate) struct KeyCounts {
+    pub(crate) jobs: u64,
+    pub(crate) taken: u64,
+    pub(crate) failed: u64,
     /// The workers that wait for a job.
-    pub workers: u64,
+    pub(crate) workers: u64,
 }
 
 /// Counts the keys of all queues, by the name of the queue.
-pub async fn count_keys(client: &Client) -> CliResult<BTreeMap<String, KeyCounts>> {
+pub(crate) async fn count_keys(client: &Client) -> CliResult<BTreeMap<String, KeyCounts>> {
     let request = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
     let mut keys = store::RangeCursor::new(client, request);
     let mut counts = BTreeMap::<String, KeyCounts>::new();
@@ -50,7 +50,7 @@ pub async fn count_keys(client: &Client) -> CliResult<BTreeMap<String, KeyCounts
 }
 
 /// Returns the jobs of a queue from oldest to newest, followed by its failed jobs.
-pub async fn jobs(queue: &Queue<'_>) -> CliResult<Vec<ListedJob>> {
+pub(crate) async fn jobs(queue: &Queue<'_>) -> CliResult<Vec<ListedJob>> {
     let cursor = |kind, revision| {
         store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision))
     };
@@ -92,7 +92,7 @@ pub async fn jobs(queue: &Queue<'_>) -> CliResult<Vec<ListedJob>> {
 
 #[derive(PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum JobState {
+pub(crate) enum JobState {
     Waiting,
     Taken,
     /// The job waits for its retry delay.
@@ -101,19 +101,19 @@ pub enum JobState {
 }
 
 /// What the keys of a queue say about one job.
-pub struct ListedJob {
-    pub id: Bytes,
+pub(crate) struct ListedJob {
+    pub(crate) id: Bytes,
     has_failed_key: bool,
     create_revision: i64,
-    pub preview: String,
+    pub(crate) preview: String,
     /// The value of the job's `taken` key: the worker's name, an empty string during a retry delay,
     /// or `UNMOVABLE` for a failed job that is too large to move.
-    pub worker: Option<String>,
-    pub attempts: Attempts,
+    pub(crate) worker: Option<String>,
+    pub(crate) attempts: Attempts,
 }
 
 impl ListedJob {
-    pub fn state(&self) -> JobState {
+    pub(crate) fn state(&self) -> JobState {
         if self.has_failed_key {
             return JobState::Failed;
         }
@@ -126,7 +126,7 @@ impl ListedJob {
     }
 
     /// Why the last attempt has failed. Empty if none has.
-    pub fn error(&self) -> &str {
+    pub(crate) fn error(&self) -> &str {
         let Attempts { count, reason } = &self.attempts;
 
         // An attempt has ended, but its worker did not record why.

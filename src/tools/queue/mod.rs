@@ -1,19 +1,20 @@
 //! `solder queue`: job queues, where each job goes to one worker. `keys` describes how they are
 //! stored.
 
+pub(crate) mod command;
 mod failed;
 mod job;
 mod keys;
-pub mod list;
-pub mod take;
+mod list;
+mod take;
 mod transitions;
 
+use solder_base::secret::random_secret;
 use solder_base::types::{Bytes, KeyRange, hex};
-use solder_cluster::board::random_secret;
 use solder_process::{CliError, CliResult, ErrorCode, store};
 
 use self::keys::KeyKind;
-pub use self::keys::{Queue, QueueName};
+pub(crate) use self::keys::{Queue, QueueName};
 
 /// Limits the size of a job. The transaction that moves a failed job must fit in one request, with
 /// its other keys.
@@ -23,7 +24,7 @@ const JOB_BYTES_MAX: usize = 1 << 20;
 const JOB_ID_BYTES: usize = 8;
 
 /// Adds a job, and returns its ID.
-pub async fn add(queue: &Queue<'_>, value: Bytes) -> CliResult<String> {
+pub(crate) async fn add(queue: &Queue<'_>, value: Bytes) -> CliResult<String> {
     if value.len() > JOB_BYTES_MAX {
         return Err(CliError::other(
             "the job is larger than 1 MiB. Store the data elsewhere, and put its name in the queue",
@@ -38,14 +39,14 @@ pub async fn add(queue: &Queue<'_>, value: Bytes) -> CliResult<String> {
 }
 
 #[derive(Default)]
-pub struct RetryCounts {
-    pub retried: usize,
+pub(crate) struct RetryCounts {
+    pub(crate) retried: usize,
     /// The jobs that were left alone, because they wait for their retry delay.
-    pub paused: usize,
+    pub(crate) paused: usize,
 }
 
 /// Puts the failed job `id`, or all failed jobs, back into the queue.
-pub async fn requeue_failed(queue: &Queue<'_>, id: Option<&str>) -> CliResult<RetryCounts> {
+pub(crate) async fn requeue_failed(queue: &Queue<'_>, id: Option<&str>) -> CliResult<RetryCounts> {
     let cursor = |kind| {
         let range = match id {
             Some(id) => KeyRange::single(queue.key(kind, id.as_bytes())),

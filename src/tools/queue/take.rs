@@ -37,19 +37,19 @@ const VARIABLE_BYTES_MAX: usize = 100_000;
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
 
 /// How a worker takes and runs jobs.
-pub struct WorkerOptions {
+pub(crate) struct WorkerOptions {
     /// Keep taking jobs until a stop signal arrives.
-    pub forever: bool,
+    pub(crate) forever: bool,
     /// How long to wait for a job.
-    pub wait: Option<Duration>,
+    pub(crate) wait: Option<Duration>,
     /// The TTL of the lease that holds a job.
-    pub ttl: Duration,
+    pub(crate) ttl: Duration,
     /// The number of attempts after which a job has failed.
-    pub tries: u32,
+    pub(crate) tries: u32,
     /// The delay after a job's first failed attempt.
-    pub pause: Duration,
+    pub(crate) pause: Duration,
     /// The program to run for each job, and its arguments.
-    pub command: Vec<OsString>,
+    pub(crate) command: Vec<OsString>,
 }
 
 /// Receives the ID and the content of a job, if the worker has no command.
@@ -85,7 +85,11 @@ struct Worker<'a> {
 }
 
 /// Processes one job, or with `--forever`, one job after another.
-pub async fn run(queue: &Queue<'_>, options: &WorkerOptions, deliver: Deliver<'_>) -> CliResult {
+pub(crate) async fn run(
+    queue: &Queue<'_>,
+    options: &WorkerOptions,
+    deliver: Deliver<'_>,
+) -> CliResult {
     let worker = Worker { queue, options, deliver, signals: child::stop_signals()? };
     if options.forever {
         return worker.process_forever().await;

@@ -23,18 +23,18 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// The shell commands that run when the file changes.
-pub struct ReloadCommands {
+pub(crate) struct ReloadCommands {
     /// If this contains `{}`, it gets the new file's path, and runs before the file is replaced.
-    pub check: Option<String>,
-    pub reload: Option<String>,
+    pub(crate) check: Option<String>,
+    pub(crate) reload: Option<String>,
     /// The shortest time between two reloads.
-    pub min_interval: Duration,
+    pub(crate) min_interval: Duration,
     /// How long each command may run.
-    pub time_limit: Duration,
+    pub(crate) time_limit: Duration,
 }
 
 /// The output file, with its check and reload commands.
-pub struct OutputFile {
+pub(crate) struct OutputFile {
     pub(super) path: PathBuf,
     pub(super) commands: ReloadCommands,
     in_place: bool,
@@ -43,7 +43,7 @@ pub struct OutputFile {
 }
 
 impl OutputFile {
-    pub fn new(path: PathBuf, commands: ReloadCommands, in_place: bool) -> OutputFile {
+    pub(crate) fn new(path: PathBuf, commands: ReloadCommands, in_place: bool) -> OutputFile {
         let path = std::path::absolute(&path).unwrap_or(path);
         OutputFile { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
     }

@@ -9,6 +9,7 @@
 //! 4. `render_loop` starts again when the template or a key that it has read changes.
 
 mod attributes;
+pub(crate) mod command;
 mod file;
 mod filters;
 mod functions;
@@ -17,7 +18,7 @@ mod lines;
 mod locked_file;
 mod marks;
 mod missing;
-pub mod quote;
+pub(crate) mod quote;
 mod reader;
 mod render_loop;
 mod shell;
@@ -34,9 +35,9 @@ use serde::Serialize;
 use solder_process::backoff::jitter;
 use solder_process::{CliResult, child};
 
-pub use self::file::{OutputFile, ReloadCommands};
+pub(crate) use self::file::{OutputFile, ReloadCommands};
 use self::render_loop::RenderLoop;
-pub use self::template::Template;
+pub(crate) use self::template::Template;
 use crate::problem::ProblemReporter;
 
 /// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the
@@ -45,13 +46,13 @@ const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The file is up to date.
 #[derive(Serialize)]
-pub struct RenderReport {
+pub(crate) struct RenderReport {
     file: String,
     /// False if the file already had the text.
-    pub written: bool,
+    pub(crate) written: bool,
     revision: i64,
     #[serde(skip)]
-    pub message: String,
+    pub(crate) message: String,
 }
 
 impl RenderReport {
@@ -62,7 +63,7 @@ impl RenderReport {
 }
 
 /// Renders the template without writing a file.
-pub async fn text(template: &Template<'_>) -> CliResult<Vec<u8>> {
+pub(crate) async fn text(template: &Template<'_>) -> CliResult<Vec<u8>> {
     let rendered = template.render().await;
     rendered.reads.print_warnings(&BTreeSet::new());
     rendered.into_text()
@@ -70,7 +71,7 @@ pub async fn text(template: &Template<'_>) -> CliResult<Vec<u8>> {
 
 /// Keeps the file up to date until a stop signal arrives. `splay` is the longest random delay after
 /// a change.
-pub async fn keep_updated(
+pub(crate) async fn keep_updated(
     template: Template<'_>,
     target: OutputFile,
     splay: Option<Duration>,
@@ -92,7 +93,7 @@ pub async fn keep_updated(
 }
 
 /// Updates the file once, after a random delay of up to `splay`.
-pub async fn write_once(
+pub(crate) async fn write_once(
     template: &Template<'_>,
     target: &OutputFile,
     splay: Option<Duration>,

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 /// One word for a POSIX shell.
-pub fn shell(text: &str) -> String {
+pub(crate) fn shell(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 

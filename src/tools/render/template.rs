@@ -49,11 +49,11 @@ impl Rendered {
 }
 
 /// A template file, with the cluster whose keys it reads.
-pub struct Template<'a> {
-    pub path: PathBuf,
+pub(crate) struct Template<'a> {
+    pub(crate) path: PathBuf,
     /// Reject a stored value with several lines even if it stands alone on its line.
-    pub is_strict: bool,
-    pub client: &'a Client,
+    pub(crate) is_strict: bool,
+    pub(crate) client: &'a Client,
 }
 
 impl Template<'_> {

@@ -363,7 +363,7 @@ fn all_steps() -> Vec<Step> {
 #[test]
 fn every_command_has_a_step_or_an_exemption() {
     let steps = all_steps();
-    let commands = solder_cli::leaf_commands();
+    let commands = solder_cli::checks::leaf_commands(&crate::program::SOLDER);
 
     for command in &commands {
         // The trailing spaces keep a step for `gpio wires` from counting for `gpio wire`.

@@ -190,7 +190,7 @@ fn the_variable_does_not_affect_the_server() {
 #[test]
 #[ignore = "slow"]
 fn every_command_reports_an_unknown_flag_in_json() {
-    for command in solder_cli::leaf_commands() {
+    for command in solder_cli::checks::leaf_commands(&crate::program::SOLDER) {
         let output = json_cli().run(format!("{command} --no-such-flag"));
         assert_eq!(json_error_code(&output).as_deref(), Ok("usage"), "{command}");
     }

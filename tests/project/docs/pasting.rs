@@ -170,13 +170,16 @@ fn check_arguments(args: &[String]) -> Result<(), String> {
     }
     // The other arguments of `solder render @FILE` are in that file.
     if args.get(1).is_some_and(|arg| arg.starts_with('@')) {
-        return solder_cli::check_arguments(&[args[0].clone(), "--help".to_owned()]);
+        return solder_cli::checks::check_arguments(
+            &crate::program::SOLDER,
+            &[args[0].clone(), "--help".to_owned()],
+        );
     }
 
-    solder_cli::check_arguments(args).or_else(|message| {
+    solder_cli::checks::check_arguments(&crate::program::SOLDER, args).or_else(|message| {
         let is_placeholder = |arg: &str| arg.chars().all(|c| c.is_ascii_uppercase() || c == '_');
         let fill = |arg: &String| if is_placeholder(arg) { ANY_VALUE } else { arg }.to_owned();
         let filled: Vec<String> = args.iter().map(fill).collect();
-        solder_cli::check_arguments(&filled).map_err(|_| message)
+        solder_cli::checks::check_arguments(&crate::program::SOLDER, &filled).map_err(|_| message)
     })
 }

@@ -1,17 +1,13 @@
-//! Defines and dispatches the client commands, such as `solder get`. When the binary is invoked as
-//! `etcdctl`, these are its only commands.
+//! Defines and dispatches the core's client commands, such as `solder get`. When the binary is
+//! invoked as `etcdctl`, the core has no other commands.
 
 use clap::Subcommand;
 
 use super::cluster::{access, admin, check, endpoint, invite, member, snapshot, status, users};
-use super::keys::export::{self, import};
 use super::keys::trace::Traceable;
 use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
-use super::service;
-use super::tools::{mirror, queue, render};
 use crate::support::if_needed::IfNeeded;
-use crate::support::long_running::LongRunning;
-use crate::{CliResult, GlobalArgs, Session};
+use crate::{CliResult, ClientNeeds, Context, GlobalArgs, LongRunning, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum ClientCommand {
@@ -86,37 +82,6 @@ pub(crate) enum ClientCommand {
     Lock(lock::LockArgs),
     /// Campaign in an election and lead until interrupted.
     Elect(elect::ElectArgs),
-    /// Use job queues: each job goes to one worker.
-    #[command(subcommand)]
-    Queue(queue::QueueCommand),
-    /// Render a file from a template and keys, and keep it up to date
-    ///
-    /// The check and the reload run only if the output has changed. If either fails, Solder
-    /// restores the old file, and after a failed reload also reloads that file. It retries after 1
-    /// second, and doubles the delay up to 5 minutes. A new output is tried without that delay.
-    ///
-    /// Solder notices a changed key or template within 2 seconds, and overwrites an edited output
-    /// file within a minute.
-    ///
-    /// `solder render @FILE` reads the arguments from a file. Variables and '~' are not expanded
-    /// there. The file may also hold a whole command that starts with 'solder' or 'sudo solder'.
-    ///
-    /// A template may read 16 MiB from the store in 2000 requests, and produce 16 MiB of output.
-    Render(render::RenderArgs),
-    /// Copy keys from another Solder or etcd cluster
-    ///
-    /// The mirror runs continuously unless you pass --once, and resumes after an interruption.
-    /// `solder mirror @FILE` reads the arguments from a file.
-    ///
-    /// On a slow link, a request may take --command-timeout plus one second for each 16 KiB. After
-    /// a timeout, the mirror reads fewer keys at a time. A mirror that refuses to start exits with
-    /// status 1.
-    ///
-    /// A source transaction is copied atomically if it has at most 127 keys and fits into one
-    /// request. A mirror that is more than 10000 revisions behind skips values that are immediately
-    /// overwritten. A value within 16 KiB of the request size limit may be written twice.
-    #[command(verbatim_doc_comment)]
-    Mirror(mirror::MirrorArgs),
     /// Delete the history of keys before a revision.
     #[command(alias = "compact")]
     Compaction(admin::CompactionArgs),
@@ -158,16 +123,6 @@ pub(crate) enum ClientCommand {
     User(IfNeeded<users::UserCommand>),
     /// Manage roles and their permissions.
     Role(IfNeeded<users::RoleCommand>),
-    /// Read and switch lamps, relays and buttons on any board
-    ///
-    /// A rule switches an output on ('rule'), a limit keeps it off ('limit'), a command overrides
-    /// the rules ('set'), and a button sends a command ('wire').
-    #[cfg(feature = "gpio")]
-    #[command(subcommand)]
-    Gpio(super::gpio::GpioCommand),
-    /// Register services and find them by name.
-    #[command(subcommand)]
-    Service(service::ServiceCommand),
     /// Make another member the leader
     ///
     /// Run this command on any board. The new leader must be a voter.
@@ -177,64 +132,29 @@ pub(crate) enum ClientCommand {
     Snapshot(snapshot::SnapshotCommand),
     /// Print the version.
     Version,
-    // etcdctl lacks these commands, so `Command` parses them.
-    #[command(skip)]
-    Export(export::ExportArgs),
-    #[command(skip)]
-    Import(import::ImportArgs),
 }
 
 impl ClientCommand {
-    /// Whether the command contacts a server. The other commands at most read and write local
-    /// files.
-    fn needs_server(&self) -> bool {
+    fn needs(&self) -> ClientNeeds {
+        use snapshot::SnapshotCommand::Save;
+
         match self {
-            ClientCommand::Snapshot(command) => {
-                matches!(command, snapshot::SnapshotCommand::Save(args) if args.data_dir.is_none())
-            }
-            ClientCommand::Defrag(args) => args.data_dir.is_none(),
-            ClientCommand::Export(args) => args.backup.is_none(),
-            ClientCommand::Version => false,
-            _ => true,
-        }
-    }
-
-    /// Describes a command that may run until it is stopped.
-    fn long_running(&self) -> Option<LongRunning> {
-        use queue::QueueCommand;
-        use service::ServiceCommand;
-
-        Some(match self {
-            ClientCommand::Render(args) => args.long_running(),
-            ClientCommand::Mirror(args) => args.long_running(),
+            ClientCommand::Snapshot(Save(args)) if args.data_dir.is_none() => ClientNeeds::SERVER,
+            ClientCommand::Snapshot(_) | ClientCommand::Version => ClientNeeds::NO_SERVER,
+            ClientCommand::Defrag(args) if args.data_dir.is_some() => ClientNeeds::NO_SERVER,
             // Whoever writes to its standard input chooses the keys.
-            ClientCommand::Watch(args) if args.interactive => LongRunning::new("watch"),
-            ClientCommand::Watch(_) => LongRunning::new("watch").with_unit_token(Vec::new()),
-            ClientCommand::Lock(_) => LongRunning::new("lock"),
-            ClientCommand::Elect(_) => LongRunning::new("elect"),
-            ClientCommand::Queue(QueueCommand::Take(_)) => LongRunning::new("queue take"),
-            ClientCommand::Service(ServiceCommand::Run { .. }) => LongRunning::new("service run"),
-            ClientCommand::Service(ServiceCommand::Watch { .. }) => {
-                LongRunning::new("service watch")
-            }
-            _ => return None,
-        })
+            ClientCommand::Watch(args) if args.interactive => LongRunning::new("watch").into(),
+            ClientCommand::Watch(_) => LongRunning::new("watch").with_unit_token(Vec::new()).into(),
+            ClientCommand::Lock(_) => LongRunning::new("lock").into(),
+            ClientCommand::Elect(_) => LongRunning::new("elect").into(),
+            _ => ClientNeeds::SERVER,
+        }
     }
 }
 
 pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool) -> CliResult {
-    let mut session = Session::new(globals, command.needs_server(), as_etcdctl)?;
-    // As etcdctl, a command may be talking to etcd, which does not know unit tokens.
-    let long_running = command.long_running().filter(|_| !as_etcdctl);
-    let _announcement = long_running.map(|command| command.start(&mut session.client));
-
-    async_io::block_on(async {
-        // The future is as large as the largest command, so keep it off the stack.
-        let done = session.run_diagnosed(Box::pin(dispatch(command, &session))).await;
-        done.map_err(|error| session.add_login_hint(error))?;
-        session.refresh_login().await;
-        Ok(())
-    })
+    let context = Context::new(globals, as_etcdctl);
+    context.run_client(command.needs(), |session| Box::pin(dispatch(command, session)))
 }
 
 async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
@@ -247,16 +167,11 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::Put(args) => put::run(args.start(session), session).await,
         ClientCommand::Del(args) => del::run(args, session).await,
         ClientCommand::Ls(args) => ls::run(args, session).await,
-        ClientCommand::Export(args) => export::run(args, session).await,
-        ClientCommand::Import(args) => import::run(args, session).await,
         ClientCommand::Txn(args) => txn::run(args.start(session), session).await,
         ClientCommand::Watch(args) => watch::run(args, session).await,
         ClientCommand::Lease(command) => lease::run(command, session).await,
         ClientCommand::Lock(args) => lock::run(args, session).await,
         ClientCommand::Elect(args) => elect::run(args, session).await,
-        ClientCommand::Queue(command) => queue::run(command, session).await,
-        ClientCommand::Render(args) => render::run(args, session).await,
-        ClientCommand::Mirror(args) => mirror::run(args, session).await,
         ClientCommand::Compaction(args) => admin::compaction(args, session).await,
         ClientCommand::Defrag(args) => endpoint::defrag(args, session).await,
         ClientCommand::Endpoint(args) => endpoint::run(args, session).await,
@@ -269,9 +184,6 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::Auth(command) => users::auth(command, session).await.map_err(advise),
         ClientCommand::User(command) => users::user(command, session).await.map_err(advise),
         ClientCommand::Role(command) => users::role(command, session).await.map_err(advise),
-        #[cfg(feature = "gpio")]
-        ClientCommand::Gpio(command) => super::gpio::run(command, session).await,
-        ClientCommand::Service(command) => service::run(command, session).await,
         ClientCommand::MoveLeader(args) => admin::move_leader(args, session).await,
         ClientCommand::Snapshot(command) => snapshot::run(command, session).await,
         ClientCommand::Version => admin::version(session),

@@ -21,28 +21,28 @@ use crate::{CliError, ErrorCode, Format};
 
 /// Buffered standard output. A write error exits the process with status 1, silently if the reader
 /// closed the pipe.
-pub(crate) struct Output {
+pub struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     is_terminal: bool,
 }
 
 impl Output {
-    pub(crate) fn new() -> Output {
+    pub fn new() -> Output {
         let out = io::stdout().lock();
         Output { is_terminal: out.is_terminal(), out: BufWriter::new(out) }
     }
 
-    pub(crate) fn line(&mut self, line: impl Display) {
+    pub fn line(&mut self, line: impl Display) {
         self.bytes(format!("{line}\n").as_bytes());
     }
 
     /// Prints exactly one line. Line breaks and control characters, which may come from other
     /// clients, are escaped.
-    pub(crate) fn single_line(&mut self, line: impl Display) {
+    pub fn single_line(&mut self, line: impl Display) {
         self.line(escape_line(&line.to_string()));
     }
 
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+    pub fn bytes(&mut self, bytes: &[u8]) {
         let bytes = if self.is_terminal { escape_controls(bytes) } else { Cow::Borrowed(bytes) };
         if let Err(error) = self.out.write_all(&bytes) {
             exit_on_write_error(&error);
@@ -51,7 +51,7 @@ impl Output {
 
     /// Prints aligned columns, with one line for each row. The `table` format adds borders, and
     /// needs a first row with the headings.
-    pub(crate) fn list(&mut self, rows: &[impl AsRef<[String]>], format: Format) {
+    pub fn list(&mut self, rows: &[impl AsRef<[String]>], format: Format) {
         let rows: Vec<Vec<String>> = rows
             .iter()
             .map(|row| row.as_ref().iter().map(|cell| escape_line(cell)).collect())
@@ -69,7 +69,7 @@ impl Output {
     }
 
     /// When this returns, everything is written.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         if let Err(error) = self.out.flush() {
             exit_on_write_error(&error);
         }

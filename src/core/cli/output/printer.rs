@@ -12,7 +12,7 @@ use crate::{CliResult, Format, Output};
 
 /// The result of a command. Its serialized form is the output of `-w json`, so a released field
 /// must keep its name and type.
-pub(crate) trait Report: Serialize {
+pub trait Report: Serialize {
     /// Writes the result for people. A list passes `format` on to `Output::list`, which draws
     /// borders for `-w table`. Other results look the same in all text formats.
     fn write_text(&self, output: &mut Output, format: Format);
@@ -43,7 +43,7 @@ impl<R: Report> Report for Change<'_, R> {
 
 /// Prints reports in the format that `--write-out` selects.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Printer {
+pub struct Printer {
     format: Format,
 }
 
@@ -54,18 +54,18 @@ impl Printer {
 
     /// Prints a report and flushes standard output. JSON takes exactly one line, so a command that
     /// keeps running can print one report for each event.
-    pub(crate) fn print(self, report: &impl Report) -> CliResult {
+    pub fn print(self, report: &impl Report) -> CliResult {
         self.write(report, &mut Output::new())
     }
 
     /// Prints the result of a setup command, which does nothing when it is repeated. The JSON gets
     /// the field `changed`.
-    pub(crate) fn print_change(self, report: &impl Report, changed: bool) -> CliResult {
+    pub fn print_change(self, report: &impl Report, changed: bool) -> CliResult {
         self.print(&Change { report, changed })
     }
 
     /// Like `print`, but does not flush. This is for a long series of reports.
-    pub(crate) fn write(self, report: &impl Report, output: &mut Output) -> CliResult {
+    pub fn write(self, report: &impl Report, output: &mut Output) -> CliResult {
         match self.format {
             Format::Json => output.line(serde_json::to_string(report)?),
             format => report.write_text(output, format),
@@ -75,7 +75,7 @@ impl Printer {
 
     /// Returns `data` as a line of JSON, or else `text`. This is for a command that cannot use
     /// `Output`, because it must clean up after a write error.
-    pub(crate) fn render(self, data: &impl Serialize, text: String) -> serde_json::Result<String> {
+    pub fn render(self, data: &impl Serialize, text: String) -> serde_json::Result<String> {
         match self.format {
             Format::Json => Ok(serde_json::to_string(data)? + "\n"),
             _ => Ok(text),

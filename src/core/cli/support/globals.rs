@@ -23,7 +23,7 @@ use crate::{CliError, CliResult, Format, Status, values};
 /// etcdctl's global flags, and `--login`. No argument of a command may have the name of one of
 /// these fields: it would replace the flag's value.
 #[derive(Args)]
-pub(crate) struct GlobalArgs {
+pub struct GlobalArgs {
     /// Client addresses of the members to connect to, tried in order
     /// [default: 127.0.0.1:2379, or the address of this board's server].
     #[arg(long, global = true, env = "SOLDER_ENDPOINTS", help_heading = HEADING)]
@@ -105,10 +105,10 @@ pub(crate) struct GlobalArgs {
 /// The value of one endpoints flag or variable: a list of addresses, or an access token's URL.
 /// Errors in a URL are reported later, because clap would print the value, which contains a secret.
 #[derive(Clone)]
-pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, LoginError>);
+pub struct Endpoints(pub Result<Vec<Endpoint>, LoginError>);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EndpointsError {
+pub enum EndpointsError {
     #[error("no endpoint given. Use host:port or http://host:port")]
     Empty,
     #[error("{0:?} contains a user name or password. Pass them with --user or --remote-user")]
@@ -154,8 +154,13 @@ impl GlobalArgs {
         Ok(Style { format, hex: self.hex, value_only: false })
     }
 
+    /// The output format of a local command. Only client commands reject an unknown format.
+    pub(crate) fn format(&self) -> Format {
+        self.style().map_or(Format::Simple, |style| style.format)
+    }
+
     /// Builds the client options for these endpoints from the timeout flags.
-    pub(crate) fn options(&self, endpoints: Vec<Endpoint>) -> Options {
+    pub fn options(&self, endpoints: Vec<Endpoint>) -> Options {
         Options {
             dial_timeout: self.dial_timeout,
             command_timeout: self.command_timeout,
@@ -198,11 +203,7 @@ impl GlobalArgs {
 
     /// Builds the TLS settings. `identity` is a client certificate and key that override `--cert`
     /// and `--key`.
-    pub(crate) fn security(
-        &self,
-        trust: &Trust,
-        identity: Option<(&Path, &Path)>,
-    ) -> CliResult<Security> {
+    pub fn security(&self, trust: &Trust, identity: Option<(&Path, &Path)>) -> CliResult<Security> {
         let from_flags = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
         let identity = match identity.or(from_flags) {
             Some((cert, key)) => Some((tls::read_certificates(cert)?, tls::read_private_key(key)?)),
@@ -213,7 +214,7 @@ impl GlobalArgs {
 
     /// Which servers the TLS flags trust. `--insecure-skip-tls-verify` wins over `--cacert`.
     /// `None`: neither is given.
-    pub(crate) fn trust(&self) -> CliResult<Option<Trust>> {
+    pub fn trust(&self) -> CliResult<Option<Trust>> {
         if self.insecure_skip_tls_verify {
             return Ok(Some(Trust::Any));
         }

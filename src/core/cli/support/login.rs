@@ -27,7 +27,7 @@ const CLUSTER_NAME_BYTES: usize = 4;
 
 /// Why an access token cannot be used to connect.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub(crate) enum LoginError {
+pub enum LoginError {
     #[error(transparent)]
     Url(#[from] AccessUrlError),
     #[error("the saved login contains an invalid board key. Run `solder login --forget-boards`")]

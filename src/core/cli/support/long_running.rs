@@ -13,14 +13,13 @@ use solder_base::system::{host_name, is_own_address};
 use solder_client::client::{Client, Endpoint, Options};
 use solder_cluster::access::{RunningCommand, issue_unit_token};
 use solder_cluster::auth::Scope;
-use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 use super::systemd::OwnUnit;
 
 /// The `RuntimeDirectory` of `solder.service`.
 pub(crate) const SERVER_RUNTIME_DIR: &str = "/run/solder";
 
-pub(crate) struct LongRunning {
+pub struct LongRunning {
     /// The command's name and main argument. Other users can read it.
     name: String,
     /// The rights of the command's unit token. With `None`, it gets no token.
@@ -28,17 +27,17 @@ pub(crate) struct LongRunning {
 }
 
 /// The command is announced until this is dropped.
-pub(crate) struct Announcement {
+pub struct Announcement {
     _socket: Option<UnixDatagram>,
 }
 
 impl LongRunning {
-    pub(crate) fn new(name: impl Into<String>) -> LongRunning {
+    pub fn new(name: impl Into<String>) -> LongRunning {
         LongRunning { name: name.into(), scope: None }
     }
 
     /// Lets the command as a service read all keys, and write those under `write_prefixes`.
-    pub(crate) fn with_unit_token(self, write_prefixes: Vec<String>) -> LongRunning {
+    pub fn with_unit_token(self, write_prefixes: Vec<String>) -> LongRunning {
         let writes_all = write_prefixes.iter().any(String::is_empty);
         let read_prefixes = if writes_all { Vec::new() } else { vec![String::new()] };
         let scope = Scope { write_prefixes, read_prefixes, ..Scope::default() };
@@ -46,7 +45,7 @@ impl LongRunning {
     }
 
     /// Gives `client` the unit token, if there is one, and announces the command.
-    pub(crate) fn start(self, client: &mut Client) -> Announcement {
+    pub fn start(self, client: &mut Client) -> Announcement {
         let endpoints = &client.options().endpoints;
         let local_server = endpoints.iter().find_map(local_address);
         let unit = OwnUnit::find_as_main();
@@ -73,11 +72,6 @@ impl LongRunning {
         });
         Announcement { _socket: socket }
     }
-}
-
-/// The prefix under which this board's commands report their problems.
-pub(crate) fn problems_prefix() -> String {
-    format!("{TASK_ERRORS_PREFIX}{}/", host_name())
 }
 
 /// Returns the endpoint's address if it is on this board. A command must start without a name

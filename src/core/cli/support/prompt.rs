@@ -27,7 +27,7 @@ const PASTE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Prompts and returns the typed line, or `None` if there is no terminal. Reads `/dev/tty`, because
 /// standard input may carry other data.
-pub(crate) fn read_reply(question: &str) -> Option<String> {
+pub fn read_reply(question: &str) -> Option<String> {
     if !io::stderr().is_terminal() {
         return None;
     }
@@ -41,7 +41,7 @@ pub(crate) fn read_reply(question: &str) -> Option<String> {
 }
 
 /// Asks a yes/no question. Only "y" and "yes" confirm. Returns `None` if there is no terminal.
-pub(crate) fn confirm(question: &str) -> Option<bool> {
+pub fn confirm(question: &str) -> Option<bool> {
     let reply = read_reply(&format!("{question} [y/N]"))?;
     Some(matches!(reply.to_lowercase().as_str(), "y" | "yes"))
 }
@@ -111,7 +111,7 @@ fn has_more_input() -> bool {
 
 /// Returns `NAME:PASSWORD` for `--user`, which may also be an access token's `NAME.SECRET`. If
 /// `user` is only a name, takes `password` or prompts for it.
-pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
+pub fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
     match (user.contains(':'), password) {
         (true, None) => Ok(user.to_owned()),
         (false, Some(password)) => Ok(format!("{user}:{password}")),

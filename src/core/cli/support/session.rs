@@ -22,12 +22,12 @@ use crate::output::print::Style;
 use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Response, store};
 
 /// What a client command needs to send requests and print responses.
-pub(crate) struct Session {
+pub struct Session {
     /// The saved `solder login`, if the endpoints come from it.
     login: Option<Login>,
-    pub(crate) client: Client,
-    pub(crate) style: Style,
-    pub(crate) globals: GlobalArgs,
+    pub client: Client,
+    pub style: Style,
+    pub globals: GlobalArgs,
     /// etcdctl mode: the binary was invoked as `etcdctl`, so commands send, print and accept only
     /// what etcdctl does.
     pub(crate) as_etcdctl: bool,
@@ -40,11 +40,7 @@ impl Session {
     /// The endpoints come from `--endpoints`, or else from the saved login, or else from the server
     /// on this board. A command that needs no server ignores the login and never prompts for a
     /// password.
-    pub(crate) fn new(
-        globals: GlobalArgs,
-        needs_server: bool,
-        as_etcdctl: bool,
-    ) -> CliResult<Session> {
+    pub fn new(globals: GlobalArgs, needs_server: bool, as_etcdctl: bool) -> CliResult<Session> {
         let style = globals.style()?;
 
         let saved_login = if needs_server {
@@ -92,12 +88,12 @@ impl Session {
         endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect()
     }
 
-    pub(crate) fn endpoints(&self) -> &[Endpoint] {
+    pub fn endpoints(&self) -> &[Endpoint] {
         &self.client.options().endpoints
     }
 
     /// The endpoints separated by spaces, for messages.
-    pub(crate) fn endpoint_list(&self) -> String {
+    pub fn endpoint_list(&self) -> String {
         self.endpoints().iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     }
 
@@ -135,7 +131,7 @@ impl Session {
 
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
     /// `what` names the keys in that warning, for example "services".
-    pub(crate) async fn range(&self, range: KeyRange, what: &str) -> CliResult<RangeResponse> {
+    pub async fn range(&self, range: KeyRange, what: &str) -> CliResult<RangeResponse> {
         let request = store::range_at(range, 0);
         match self.client.range(&request).await {
             Err(error) if needs_diagnosis(&error) => {
@@ -222,7 +218,7 @@ impl Session {
         );
     }
 
-    pub(crate) fn printer(&self) -> Printer {
+    pub fn printer(&self) -> Printer {
         Printer::new(self.style.format)
     }
 
@@ -267,7 +263,7 @@ impl Session {
 
     /// Prints a hint about an empty list to standard error, unless the output format is meant for
     /// programs.
-    pub(crate) fn hint_if(&self, is_empty: bool, hint: &str) {
+    pub fn hint_if(&self, is_empty: bool, hint: &str) {
         let is_for_people = matches!(self.style.format, Format::Simple | Format::Table);
         if is_empty && is_for_people && !self.as_etcdctl {
             errln!("{hint}");
@@ -308,6 +304,6 @@ fn endpoint(address: SocketAddr) -> CliResult<Endpoint> {
 }
 
 /// The raw bytes of an argument.
-pub(crate) fn os_bytes(argument: &OsString) -> Bytes {
+pub fn os_bytes(argument: &OsString) -> Bytes {
     argument.as_bytes().into()
 }

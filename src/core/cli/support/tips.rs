@@ -3,18 +3,21 @@
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::Program;
+
 /// Replaces clap's suggestions with a tip, if the unknown word is a common mistake. `command` is the
-/// part of the command line that was understood, such as `gpio`.
+/// part of the command line that was understood, such as `member`.
 pub(crate) fn with_tip(mut error: clap::Error, program: &str, command: &str) -> clap::Error {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let tip = match error.kind() {
         ErrorKind::InvalidSubcommand => {
-            for_command(command, &context(ContextKind::InvalidSubcommand))
+            let unknown = context(ContextKind::InvalidSubcommand);
+            for_command(command, &unknown).or_else(|| from_extensions(command, &unknown))
         }
         ErrorKind::UnknownArgument => for_flag(command, &context(ContextKind::InvalidArg)),
         _ => None,
     };
-    let Some(tip) = tip else { return error };
+    let Some(tip) = tip else { return with_extensions_tip(error, command) };
 
     // The usage line includes the flag that clap would suggest.
     if error.remove(ContextKind::SuggestedArg).is_some() {
@@ -27,15 +30,26 @@ pub(crate) fn with_tip(mut error: clap::Error, program: &str, command: &str) -> 
     error
 }
 
+/// A program without extensions does not know their commands, so any unknown command may be theirs.
+fn with_extensions_tip(mut error: clap::Error, command: &str) -> clap::Error {
+    let Program { name, commands, .. } = Program::running();
+    if commands.is_empty() && command.is_empty() && error.kind() == ErrorKind::InvalidSubcommand {
+        let tip = format!("{name} has no devices, services or tools. For those, use 'solder'");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
+fn from_extensions(group: &str, unknown: &str) -> Option<&'static str> {
+    let mut tips = Program::running().listed(|outline| outline.tips);
+    tips.find(|tip| tip.group == group && tip.unknown.contains(&unknown)).map(|tip| tip.text)
+}
+
 fn for_command(group: &str, unknown: &str) -> Option<&'static str> {
     Some(match (group, unknown) {
         ("", "list") => "to list keys, use 'solder ls'",
         ("", "rm" | "remove" | "delete") => "to delete keys, use 'solder del'",
         ("check", "config") => "to validate the settings, use 'solder check-config'",
-        ("gpio", "pause") => "to pause a rule, use 'solder gpio rule OUTPUT NAME --pause'",
-        ("gpio", "resume" | "unpause") => {
-            "to resume a rule, use 'solder gpio rule OUTPUT NAME --resume'"
-        }
 
         // The other commands of etcd v2.
         ("", "set") => "to write a key, use 'solder put'",
@@ -85,4 +99,19 @@ fn for_flag(command: &str, unknown: &str) -> Option<&'static str> {
         }
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_core_refers_to_solder_for_an_unknown_command() {
+        crate::program::start_core();
+        let error =
+            crate::tree::full(false).try_get_matches_from(["solder-core", "gpio"]).unwrap_err();
+
+        let message = with_tip(error, "solder-core", "").to_string();
+        assert!(message.contains("For those, use 'solder'"), "{message}");
+    }
 }

@@ -12,9 +12,11 @@ use clap::builder::{OsStringValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, Command};
 use solder_base::input::{self, DurationError, IntegerError};
 
+use crate::Program;
+
 /// An invalid value of a flag. clap adds the flag and the value to the message.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ValueError {
+pub enum ValueError {
     #[error(transparent)]
     Duration(#[from] DurationError),
     #[error(transparent)]
@@ -28,12 +30,12 @@ pub(crate) enum ValueError {
 }
 
 /// A number without a unit is in seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, DurationError> {
+pub fn duration(text: &str) -> Result<Duration, DurationError> {
     input::parse_duration(text, input::SECOND)
 }
 
 /// A duration that is not zero.
-pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, ValueError> {
+pub fn nonzero_duration(text: &str) -> Result<Duration, ValueError> {
     match duration(text)? {
         Duration::ZERO => Err(ValueError::ZeroDuration),
         time => Ok(time),
@@ -45,7 +47,7 @@ pub(crate) fn boolean(text: &str) -> Result<bool, ValueError> {
 }
 
 /// A whole number of a type that `range` fits into.
-pub(crate) fn integer<T: TryFrom<i64>>(
+pub fn integer<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
 ) -> impl Fn(&str) -> Result<T, ValueError> + Clone + Send + Sync + 'static {
     move |text| {
@@ -82,16 +84,16 @@ fn use_config_parser(arg: Arg) -> Arg {
 }
 
 /// Unlike a hyphen, this never starts a flag.
-pub(crate) const MINUS_SIGN: char = '−';
+pub const MINUS_SIGN: char = '−';
 
-/// Gives a negative number of `gpio set` a [`MINUS_SIGN`]. That command takes a list of values,
-/// which would swallow the flags after `-18` if [`allow_dashes`] applied.
+/// Gives a negative number a [`MINUS_SIGN`] if its command takes a list of values. That list would
+/// swallow the flags after `-18` if [`allow_dashes`] applied.
 pub(crate) fn mark_negative_numbers(mut args: Vec<OsString>, command: &Command) -> Vec<OsString> {
+    let mut commands = Program::running().listed(|outline| outline.negative_values);
     let start = args.iter().position(|argument| command.find_subcommand(argument).is_some());
     if let Some(start) = start
         && let [group, name, values @ ..] = &mut args[start..]
-        && group == "gpio"
-        && name == "set"
+        && commands.any(|listed| group == listed.0 && name == listed.1)
     {
         for value in values {
             if let Some(digits) = value.to_str().and_then(|text| text.strip_prefix('-'))

@@ -7,10 +7,9 @@ use serde::Serialize;
 use solder_client::client::ClientError;
 use solder_client::rpc::{AccessEndRequest, AccessEndResponse, DeleteRangeRequest, WireEnds};
 use solder_cluster::auth::Rights;
-use solder_device_logic::{DeviceName, KeyPart};
 
 use crate::support::prompt;
-use crate::{CliError, CliResult, Format, Output, Report, Session, store};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Report, Session, store};
 
 pub(super) async fn run(name: &str, removes_rules: bool, session: &Session) -> CliResult {
     // The token is revoked before the question, so that it cannot add a rule in the meantime. For
@@ -96,12 +95,14 @@ async fn remove_rules(name: &str, rules: &[WireEnds], session: &Session) -> CliR
     Ok(())
 }
 
-async fn remove_rule(WireEnds { input, output }: &WireEnds, session: &Session) -> CliResult {
-    let output = DeviceName::parse(output)
-        .ok_or_else(|| CliError::other(format!("{output:?} is not the name of a device")))?;
-    let key = output.key(&KeyPart::from_automation_id(input));
+async fn remove_rule(rule: &WireEnds, session: &Session) -> CliResult {
+    let Program { name, commands, .. } = Program::running();
+    let Some(key) = commands.iter().find_map(|extension| extension.rule_key(rule)) else {
+        return Err(CliError::other(format!("{name} cannot remove rules. Use `solder`"))
+            .with_code(ErrorCode::Unsupported));
+    };
 
-    let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+    let request = DeleteRangeRequest { key: key?, ..DeleteRangeRequest::default() };
     session.client.call(&request).await?;
     Ok(())
 }

@@ -3,7 +3,6 @@
 pub(crate) mod condition;
 pub(crate) mod del;
 pub(crate) mod elect;
-pub(crate) mod export;
 pub(crate) mod get;
 pub(crate) mod lease;
 pub(crate) mod lock;

@@ -195,7 +195,7 @@ impl PutOpArgs {
     }
 }
 
-pub(crate) fn read_value(input: &mut dyn std::io::Read) -> CliResult<Bytes> {
+pub fn read_value(input: &mut dyn std::io::Read) -> CliResult<Bytes> {
     let value = read_bounded(input, DATA_MIB_MAX).map_err(|error| {
         let is_too_large = error.kind() == std::io::ErrorKind::FileTooLarge;
         CliError::other(format!("cannot read the value from standard input: {error}"))

@@ -111,7 +111,7 @@ pub(crate) fn run(
     printer.print(&report)
 }
 
-pub(crate) fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
+pub fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
     for warning in &new.warnings {
         if old.is_none_or(|old| !old.warnings.contains(warning)) {
             errln!("Warning: {warning}");

@@ -4,11 +4,11 @@ pub(crate) mod as_etcd;
 pub(crate) mod check_config;
 pub(crate) mod check_downgrade;
 pub(crate) mod copy_config;
-pub(crate) mod crash;
+pub mod crash;
 pub(crate) mod purge_warning;
 pub(crate) mod reload;
 #[cfg(feature = "gpio")]
-pub(crate) mod running_config;
+pub mod running_config;
 pub(crate) mod serve;
 mod start_config;
 pub(crate) mod upgrade_lock;

@@ -33,7 +33,7 @@ pub(crate) fn save(sources: &Sources) {
 }
 
 /// Ignores another user's copy, because it names programs to run.
-pub(crate) fn load() -> Option<Sources> {
+pub fn load() -> Option<Sources> {
     let file = File::open(path()?).ok()?;
     if file.metadata().ok()?.uid() != geteuid().as_raw() {
         return None;

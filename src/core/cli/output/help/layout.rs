@@ -91,7 +91,7 @@ impl Page {
 
     /// Adds commands, unless there are none. A long command continues after a backslash, so that it
     /// can still be pasted.
-    pub(super) fn examples(&mut self, examples: &[&str]) {
+    pub(super) fn examples(&mut self, examples: &[String]) {
         if examples.is_empty() {
             return;
         }

@@ -1,7 +1,9 @@
 //! Generates help, shell completions and man pages from the command definitions.
 
-mod contents;
+pub(crate) mod contents;
 mod layout;
+pub(crate) mod order;
+mod own_name;
 mod pages;
 
 use std::io;
@@ -13,9 +15,8 @@ use serde::Serialize;
 use solder_config::Profile;
 
 pub(crate) use self::contents::AFTER_A_LOSS;
-#[cfg(all(test, feature = "gpio"))]
-pub(crate) use self::contents::EXAMPLES;
 pub(crate) use self::layout::terminal_width;
+pub(crate) use self::own_name::under_own_name;
 pub(crate) use self::pages::{CLIENT_OPTIONS, Topic, render};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
@@ -106,25 +107,33 @@ fn with_examples(name: &str, command: Command) -> Command {
         .mut_subcommands(|inner| with_examples(&contents::full_name(name, inner.get_name()), inner))
 }
 
-#[cfg(all(test, feature = "gpio"))]
+#[cfg(test)]
 mod tests {
     use super::*;
+    use crate::program::start_core;
+    use crate::tree;
 
-    fn check_contents(name: &str, command: &Command) {
-        assert!(!contents::examples(name, command).is_empty(), "{name} has no example");
+    fn core_help(topic: &Topic) -> String {
+        start_core();
+        render(tree::full(false), topic, 100)
+    }
 
-        for &long in contents::everyday_flags(name).unwrap_or_default() {
-            let exists = command.get_arguments().any(|flag| flag.get_long() == Some(long));
-            assert!(exists, "{name} has no --{long}");
-        }
-
-        for inner in command.get_subcommands() {
-            check_contents(&contents::full_name(name, inner.get_name()), inner);
+    #[test]
+    fn the_core_lists_only_its_own_commands() {
+        for topic in [Topic::Summary(String::new()), Topic::AllCommands] {
+            let help = core_help(&topic);
+            assert!(help.contains("Usage: solder-core [OPTIONS] <COMMAND>"), "{help}");
+            for missing in ["Devices and services", "gpio", "demo", "export", "fail-safe"] {
+                assert!(!help.contains(missing), "{missing} is in {help}");
+            }
         }
     }
 
     #[test]
-    fn every_command_has_an_example_and_its_everyday_flags() {
-        check_contents("", &crate::parser::full_tree(false));
+    fn the_core_suggests_commands_under_its_own_name() {
+        let help = core_help(&Topic::Details("join".to_owned()));
+        assert!(help.contains("'solder-core invite'"), "{help}");
+        assert!(help.contains("\n  sudo solder-core join --fresh\n"), "{help}");
+        assert!(!help.contains("export"), "{help}");
     }
 }

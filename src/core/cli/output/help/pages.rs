@@ -10,8 +10,9 @@
 
 use clap::{Arg, ArgAction, Command};
 
-use super::contents::{self, AFTER_A_LOSS, ALL_COMMANDS, COMMON_COMMANDS, full_name};
+use super::contents::{self, AFTER_A_LOSS, full_name};
 use super::layout::{Entry, Page};
+use super::own_name;
 
 /// The heading of the flags that all client commands share.
 pub(crate) const CLIENT_OPTIONS: &str = "Client options";
@@ -77,7 +78,7 @@ impl Writer {
         if self.is_etcdctl() {
             self.page.list("Commands", &subcommand_entries("", tree));
         } else {
-            for (heading, names) in COMMON_COMMANDS {
+            for (heading, names) in contents::common_commands() {
                 let commands = names.iter().filter_map(|name| tree.find_subcommand(name));
                 // Equal padding aligns the descriptions of all groups.
                 let entries = commands.map(|command| Entry {
@@ -99,7 +100,7 @@ impl Writer {
         self.page.text(&about(tree));
         self.page.lines(&format!("Usage: {program} [OPTIONS] <COMMAND>"));
 
-        for (heading, names) in ALL_COMMANDS {
+        for (heading, names) in contents::all_commands() {
             let mut entries = Vec::new();
             for command in names.iter().filter_map(|name| tree.find_subcommand(name)) {
                 add_with_descendants("", command, &mut entries);
@@ -108,7 +109,7 @@ impl Writer {
         }
 
         if !self.is_etcdctl() {
-            self.page.text(AFTER_A_LOSS);
+            self.page.text(&own_name::rewrite_notes(AFTER_A_LOSS));
         }
     }
 
@@ -149,7 +150,7 @@ impl Writer {
         let mut sections = vec![("Arguments", Vec::new()), ("Options", Vec::new())];
 
         for argument in command.get_arguments().filter(|argument| is_own(argument)) {
-            let heading = match (argument.get_long(), everyday) {
+            let heading = match (argument.get_long(), &everyday) {
                 _ if argument.is_positional() => "Arguments",
                 (Some(long), Some(everyday)) if everyday.contains(&long) => "Common options",
                 (_, Some(_)) => continue,

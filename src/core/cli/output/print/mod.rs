@@ -21,7 +21,7 @@ pub(crate) use self::rows::time_left;
 use crate::{CliError, CliResult, Status, go};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     Simple,
     Json,
     Table,
@@ -62,8 +62,8 @@ impl MemberListing {
 
 /// How responses are formatted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Style {
-    pub(crate) format: Format,
+pub struct Style {
+    pub format: Format,
     pub(crate) hex: bool,
     /// Print values without their keys. Applies only to `Simple`.
     pub(crate) value_only: bool,
@@ -202,7 +202,7 @@ impl Format {
 
 impl Style {
     /// Formats a key or value as a line, in hexadecimal with `--hex`.
-    pub(crate) fn line(&self, bytes: &[u8]) -> Vec<u8> {
+    pub fn line(&self, bytes: &[u8]) -> Vec<u8> {
         if self.hex { (go::hex(bytes) + "\n").into_bytes() } else { [bytes, b"\n"].concat() }
     }
 

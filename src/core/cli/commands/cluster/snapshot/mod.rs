@@ -127,7 +127,7 @@ impl Report for Restored {
 }
 
 /// Rejects `-` as the snapshot to read, because a snapshot is verified in full and then read again.
-pub(crate) fn reject_stdin(file: &Path) -> CliResult {
+pub fn reject_stdin(file: &Path) -> CliResult {
     if file.as_os_str() == "-" {
         return Err(CliError::usage(
             "a snapshot cannot be read from standard input. Save it to a file first",

@@ -69,7 +69,7 @@ pub(super) fn exec(signal: c_int) {
 }
 
 /// Continues after the `exec`, and returns the configuration of the server that has crashed.
-pub(crate) fn resume() -> io::Result<Sources> {
+pub fn resume() -> io::Result<Sources> {
     // The handler has blocked all signals. Device programs must not inherit that.
     signals::discard_stop_signals();
     super::unblock_signals();

@@ -9,7 +9,7 @@
 #[cfg(target_env = "gnu")]
 mod backtrace;
 #[cfg(feature = "gpio")]
-pub(crate) mod fail_safe;
+pub mod fail_safe;
 
 use std::ffi::c_int;
 use std::{mem, panic, process, ptr};
@@ -54,7 +54,7 @@ extern "C" fn on_crash(signal: c_int) {
 }
 
 /// Ends the process, so that its parent sees the signal of the crash.
-pub(crate) fn die_of(signal: c_int) -> ! {
+pub fn die_of(signal: c_int) -> ! {
     // SAFETY: these async-signal-safe calls take no pointers.
     unsafe {
         libc::signal(signal, libc::SIG_DFL);

@@ -82,7 +82,6 @@ pub(crate) fn run(globals: GlobalArgs, printer: Printer) -> CliResult {
     }
 }
 
-#[cfg_attr(not(feature = "gpio"), allow(unused_variables))]
 fn ask_systemd(globals: GlobalArgs, printer: Printer) -> CliResult {
     // A copy of the unit under another name must not reload `solder.service` in its place.
     let is_in_other_unit = env::var_os("MAINPID").is_some();
@@ -98,9 +97,10 @@ fn ask_systemd(globals: GlobalArgs, printer: Printer) -> CliResult {
     }
 
     // A broken login or endpoint must not prevent a reload, which needs neither.
-    #[cfg(feature = "gpio")]
     if let Ok(session) = crate::Session::new(globals, true, false) {
-        async_io::block_on(crate::commands::gpio::define::meaning::confirm_reload(&session))?;
+        for extension in crate::Program::running().commands {
+            extension.confirm_reload(&session)?;
+        }
     }
 
     let before = ConfigCopy::current();

@@ -1,0 +1,59 @@
+//! `gpio get`: prints the state of one device.
+
+use serde::Serialize;
+use solder_cli::{Format, Output, Report, Session};
+use solder_device_logic::{DeviceName, DeviceState, Health};
+use solder_process::{CliError, CliResult, ErrorCode};
+
+use super::{lookup, numeric_value, own_board, with_unit};
+
+/// A device's entry in `gpio list`, with its name and its state as a number.
+#[derive(Serialize)]
+pub(super) struct DeviceReport<'a> {
+    device: String,
+    /// `None` unless the state is current, so that a script cannot act on an old reading.
+    value: Option<f64>,
+    #[serde(flatten)]
+    state: &'a DeviceState,
+}
+
+impl<'a> DeviceReport<'a> {
+    pub(super) fn new(device: &DeviceName, state: &'a DeviceState) -> Self {
+        let value = numeric_value(&state.state).filter(|_| state.health == Health::Healthy);
+        DeviceReport { device: device.to_string(), value, state }
+    }
+}
+
+impl Report for DeviceReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(with_unit(self.state));
+    }
+}
+
+pub(super) async fn run(name: &str, session: &Session) -> CliResult {
+    let overview = &own_board::read_for(&[name], session).await?.overview;
+    let device = lookup(name, overview)?;
+    let Some(state) = overview.devices.get(&device.to_string()) else {
+        return Err(CliError::other(format!("{device} is a free line, not a device"))
+            .with_code(ErrorCode::NotFound));
+    };
+
+    // Text is only the bare state, so it needs the exit status to show a problem. JSON has the
+    // field `health`, and released scripts rely on status 0 when they read that field.
+    if session.style.format != Format::Json {
+        require_current_state(&device, state)?;
+    }
+    session.printer().print(&DeviceReport::new(&device, state))
+}
+
+fn require_current_state(device: &DeviceName, state: &DeviceState) -> CliResult {
+    let reason = &state.reason;
+    let message = match state.health {
+        Health::Healthy => return Ok(()),
+        Health::Away if state.is_known() => {
+            format!("{device} was last seen as {}: {reason}", with_unit(state))
+        }
+        Health::Failed | Health::Away => format!("{device} has no state: {reason}"),
+    };
+    Err(CliError::other(message))
+}
