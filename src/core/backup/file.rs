@@ -11,10 +11,10 @@ use solder_process::{CliError, CliResult, ErrorCode, progress};
 use solder_replica::snapshot::{
     self, BlockReader, BlockSource as _, RestoreReport, SnapshotError, SnapshotExtract,
 };
-use solder_service_runtime::SERVICES_PREFIX;
 
+use crate::board_part::BoardPart;
 use crate::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{board_part, data_dir, rotation};
+use crate::{Parts, board_part, data_dir, part, rotation};
 
 /// A verified snapshot, with the parts that a restore decides on or reports.
 pub struct Backup {
@@ -31,13 +31,31 @@ pub enum BackupFile {
 }
 
 impl Backup {
-    /// Reads and verifies the whole file.
-    pub fn read(path: &Path, skip_hash_check: bool) -> CliResult<Backup> {
+    /// Reads and verifies the whole file, for a program with these `parts` to restore.
+    pub fn read(path: &Path, skip_hash_check: bool, parts: Parts) -> CliResult<Backup> {
+        let backup = Backup::verify(path, skip_hash_check, part::instance_prefix(parts))?;
+        if parts.is_empty()
+            && let Some(board) = BoardPart::read(path)?
+        {
+            board.reject_extensions(path)?;
+        }
+        Ok(backup)
+    }
+
+    /// Reads the whole file. Keeps the private keys, and those under `instance_prefix`.
+    pub(crate) fn verify(
+        path: &Path,
+        skip_hash_check: bool,
+        instance_prefix: Option<&str>,
+    ) -> CliResult<Backup> {
         reject_directory(path)?;
 
-        // Tokens and invitations are under `/_solder/`, which `is_private` matches. The services
+        // Tokens and invitations are under `/_solder/`, which `is_private` matches. The instances
         // are for the final report.
-        let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
+        let is_needed = |key: &[u8]| {
+            is_private(key)
+                || instance_prefix.is_some_and(|prefix| key.starts_with(prefix.as_bytes()))
+        };
         let extract = || snapshot::extract_with(path, skip_hash_check, is_needed);
 
         match progress::during("verifying the snapshot", extract) {

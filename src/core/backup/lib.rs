@@ -12,6 +12,7 @@
 //! | Starting a new cluster | `restore`, `recover`, `revision`, `tokens` |
 //! | Joining another cluster | `join` |
 //! | Changing this board, and undoing that | `data_dir`, `service` |
+//! | What extensions add | `part` |
 
 pub mod board_part;
 pub mod ca_copy;
@@ -31,4 +32,4 @@ pub mod survey;
 pub mod tokens;
 pub mod warning;
 
-pub use self::part::Part;
+pub use self::part::{Drains, Part, Parts};

@@ -20,14 +20,13 @@ use solder_cluster::startup::{self, Predecessor, Recovery};
 use solder_config::{Settings, member_options};
 use solder_process::systemd::Unit;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_service_runtime::{SERVICES_PREFIX, parse_instance_key};
 
 use crate::data_dir::{self, Replacement};
-use crate::revision;
 use crate::survey::SurveyReport;
 use crate::survey::members::{self, MemberResponses};
 use crate::survey::probe::ClusterProbe;
 use crate::tokens::{self, TokenPrompt};
+use crate::{Parts, part, revision};
 
 /// Refuses unless a recovery on this board is the remedy. Newer data on another board is an obstacle
 /// only if `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards.
@@ -104,6 +103,7 @@ pub struct Conversion {
 pub fn convert(
     unit: &Unit,
     settings: &Settings,
+    parts: Parts,
     owner: Owner,
     choice: Option<String>,
     prompt: TokenPrompt,
@@ -129,8 +129,8 @@ pub fn convert(
     let recovery = Recovery {
         kept_tokens: &tokens,
         revision: revision::for_recovery(own.revision.max(newest.revision)),
-        services_prefix: Some(SERVICES_PREFIX),
-        is_lost_service: &|key| is_service_of_other_board(key, &own, incarnation),
+        services_prefix: part::instance_prefix(parts),
+        is_lost_service: &|key| is_instance_of_other_board(parts, key, &own, incarnation),
     };
     *backup = Some(data_dir::replace(dir, owner, |new| {
         data_dir::copy_data(dir, new)
@@ -156,8 +156,15 @@ fn outdated_users(own: &Predecessor, newest: &Predecessor) -> Vec<String> {
     users.into_keys().collect()
 }
 
-/// `incarnation` identifies this board. Machines that are not boards can have services too.
-fn is_service_of_other_board(key: &[u8], own: &Predecessor, incarnation: Option<u64>) -> bool {
-    let Some((_, name)) = parse_instance_key(key) else { return false };
+/// `incarnation` identifies this board. Machines that are not boards can have instances too.
+fn is_instance_of_other_board(
+    parts: Parts,
+    key: &[u8],
+    own: &Predecessor,
+    incarnation: Option<u64>,
+) -> bool {
+    let Some(name) = parts.iter().find_map(|part| part.board_of_instance(key)) else {
+        return false;
+    };
     own.cluster.boards.iter().any(|row| row.name == name && Some(row.incarnation) != incarnation)
 }

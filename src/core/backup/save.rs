@@ -31,7 +31,8 @@ pub fn write_full_backup(
         output.sync_all().map_err(unwritable)?;
 
         let skip_hash_check = false;
-        let backup = Backup::read(&partial, skip_hash_check)?;
+        let instance_prefix = None;
+        let backup = Backup::verify(&partial, skip_hash_check, instance_prefix)?;
         rename_durably(&partial, file).map_err(unwritable)?;
         Ok(backup)
     };

@@ -152,7 +152,7 @@ impl Collector<'_> {
         for file in service.environment_files().map_err(io::Error::other)? {
             self.add_assignments(&file, references::of_environment_file);
         }
-        for file in units::drop_ins()? {
+        for file in units::drop_ins(self.board.parts)? {
             self.add_assignments(&file, references::of_assignments);
         }
         for file in units::overrides()? {
@@ -161,7 +161,7 @@ impl Collector<'_> {
 
         let enabled = units::enabled()?;
         for unit in &enabled {
-            if let Some(file) = units::singleton_target(unit) {
+            if let Some(file) = self.board.parts.iter().find_map(|part| part.unit_run_by(unit)) {
                 self.omit(&file, format!("the unit that {unit} runs, with its program and data"));
             }
         }

@@ -16,9 +16,8 @@ use std::path::{Path, PathBuf};
 use solder_base::system::{Owner, create_private, if_exists, sync_directory};
 use solder_base::types::crash_point;
 use solder_cluster::board::swap;
-use solder_process::systemd::{Unit, systemctl};
+use solder_process::systemd::{UNITS_DIR, Unit, systemctl};
 use solder_process::{CliError, CliResult, progress};
-use solder_service_runtime::UNITS_DIR;
 
 use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;
@@ -88,8 +87,10 @@ impl<'a> Installation<'a> {
     pub fn write_record(&self, dir: &Path) -> CliResult {
         let record = &self.plan.part.record;
         Owner::of(dir)?.run(|| {
-            record.merge_into(dir)?;
-            self.plan.drains.save(dir)?;
+            record.merge_into(dir, self.plan.board.parts)?;
+            if let Some(drains) = &self.plan.drains {
+                drains.save(dir)?;
+            }
             Ok(record.set_stage(dir, Stage::Installed)?)
         })?
     }

@@ -12,13 +12,13 @@ use solder_peer::TlsIdentity;
 use solder_process::systemd::Unit;
 use solder_process::systemd::config_copy::ConfigCopy;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_service_runtime::saved_instance_ids;
 
 use super::{BoardPart, join_settings};
-use crate::data_dir;
+use crate::{Parts, data_dir, part};
 
 pub struct LocalBoard {
     pub settings: Settings,
+    pub parts: Parts,
     /// The user of the server.
     pub owner: Owner,
     /// If this is set, `sources` and `settings` are the last configuration that was valid.
@@ -31,7 +31,7 @@ pub struct LocalBoard {
 
 impl LocalBoard {
     /// Changes nothing. `command` is the one to repeat with sudo.
-    pub fn find(unit: &Unit, command: &str) -> CliResult<LocalBoard> {
+    pub fn find(unit: &Unit, parts: Parts, command: &str) -> CliResult<LocalBoard> {
         let config_dir = unit.config_dir();
         if access(&config_dir, Access::WRITE_OK) == Err(Errno::ACCESS) {
             let message = format!("only root can do this. Run `sudo solder {command}`");
@@ -48,7 +48,7 @@ impl LocalBoard {
         let settings = sources.settings()?;
         let owner = unit.require_owner(&settings.data_dir)?;
         let marker = unit.unfinished_restore();
-        Ok(LocalBoard { settings, owner, config_error, sources, config_dir, marker })
+        Ok(LocalBoard { settings, parts, owner, config_error, sources, config_dir, marker })
     }
 
     /// Whether the service is installed for the system, and so has files elsewhere in `/etc`.
@@ -85,7 +85,7 @@ impl LocalBoard {
 
         let has_keys_or_services = || {
             !matches!(TlsIdentity::open(&board::tls_dir(dir)), Ok(None))
-                || saved_instance_ids(dir).is_ok_and(|ids| !ids.is_empty())
+                || part::saved_instances(self.parts, dir).is_ok_and(|ids| !ids.is_empty())
         };
         let is_set_up = !self.settings.is_default_name
             || self.owner.run(has_keys_or_services).unwrap_or(true)

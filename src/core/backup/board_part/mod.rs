@@ -110,6 +110,23 @@ impl BoardPart {
         Ok(Some(part))
     }
 
+    /// Fails if the board needs an extension. A program without extensions would run it without
+    /// its devices' limits, or without its services.
+    pub(crate) fn reject_extensions(&self, path: &Path) -> CliResult {
+        let needs_extensions = self.record.has_extension_data()
+            || self.units.iter().any(|unit| unit != units::BACKUP_TIMER);
+        if !needs_extensions {
+            return Ok(());
+        }
+
+        Err(CliError::other(format!(
+            "{} contains devices, services or jobs, which this program does not support. Nothing \
+             was changed\nUse `solder` instead",
+            path.display()
+        ))
+        .with_code(ErrorCode::Unsupported))
+    }
+
     fn read_envelope(mut file: File, path: &Path) -> CliResult<BoardPart> {
         let mut bytes = Vec::new();
         envelope::read(&mut file, path, |piece| bytes.extend_from_slice(piece))?;

@@ -9,12 +9,12 @@ use solder_base::types::NodeId;
 use solder_process::systemd::settings::ENVIRONMENT_FILE;
 use solder_process::{CliError, CliResult};
 use solder_replica::snapshot::SnapshotExtract;
-use solder_service_runtime::RestoredDrains;
 
 use super::entry::{Entry, EntryKind};
 use super::hostname::HostnameMismatch;
 use super::units::{self, list, name};
 use super::{BoardPart, LocalBoard, NotSaved, join_settings};
+use crate::Drains;
 use crate::warning::Warning;
 
 pub struct PartPlan<'a> {
@@ -22,7 +22,7 @@ pub struct PartPlan<'a> {
     pub(super) board: &'a LocalBoard,
     pub(super) changes: Vec<FileChange<'a>>,
     pub(super) units_to_enable: Vec<String>,
-    pub(crate) drains: RestoredDrains,
+    pub(crate) drains: Option<Box<dyn Drains>>,
     missing: Vec<NotSaved>,
     warnings: Vec<Warning>,
 }
@@ -51,7 +51,7 @@ impl<'a> PartPlan<'a> {
             changes: Vec::new(),
             warnings: Vec::new(),
             units_to_enable: disabled.cloned().collect(),
-            drains: RestoredDrains::select(store.head.cluster, member, store.keys.values()),
+            drains: board.parts.iter().find_map(|part| part.drains_in_backup(store, member)),
             missing: missing.cloned().collect(),
         };
         plan.remove_other_settings()?;
@@ -155,7 +155,7 @@ impl<'a> PartPlan<'a> {
         let mut report = PartReport {
             name: self.part.record.name.clone(),
             services: self.part.record.services.clone(),
-            drains: self.drains.instances().map(|id| id.map(str::to_owned)).collect(),
+            drains: self.drains.as_deref().map(Drains::instances).unwrap_or_default(),
             enabled_units: self.units_to_enable.clone(),
             missing: self.missing.clone(),
             hostname: HostnameMismatch::find(&host_name(), &self.part.hostname),

@@ -10,19 +10,17 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use solder_base::secret::random_secret;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::hex;
-use solder_cluster::board::record::{
-    self, BoardName, CheckedFile, FileError, RESTORED, SERVICES_FILE, Scope,
-};
+use solder_cluster::board::record::{self, BoardName, CheckedFile, FileError, RESTORED, Scope};
 use solder_cluster::board::{self};
 use solder_cluster::member::CaBackup;
 use solder_peer::IdentityError;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_service_runtime::{add_saved_instances, saved_instance_ids};
 
 use super::entry::read_regular_file;
-use crate::data_dir;
+use crate::{Parts, data_dir, part};
 
 #[derive(Serialize, Deserialize)]
 pub struct SavedRecord {
@@ -50,7 +48,7 @@ pub enum Stage {
 
 impl SavedRecord {
     /// Call this as the directory's owner, who may have put links there.
-    pub fn read(dir: &Path) -> CliResult<SavedRecord> {
+    pub fn read(dir: &Path, parts: Parts) -> CliResult<SavedRecord> {
         if !board::has_data(dir) {
             let message = "this board has no data to back up yet. See `systemctl status solder`";
             return Err(CliError::other(message).with_code(ErrorCode::Unavailable));
@@ -72,12 +70,12 @@ impl SavedRecord {
         }
 
         Ok(SavedRecord {
-            id: hex(board::random_secret()),
+            id: hex(random_secret()),
             name: board::member_name(dir).unwrap_or_default(),
             member: board::member_id(dir)?.0,
             incarnation: board::incarnation(dir),
             ca,
-            services: saved_instance_ids(dir)?,
+            services: part::saved_instances(parts, dir)?,
             files,
         })
     }
@@ -93,6 +91,11 @@ impl SavedRecord {
         self.incarnation.is_some() && self.incarnation == data_dir::inspect(dir, board::incarnation)
     }
 
+    /// Whether the board has added services, or any file that describes a device.
+    pub(super) fn has_extension_data(&self) -> bool {
+        !self.services.is_empty() || self.files.keys().any(|file| file.starts_with(record::DIR))
+    }
+
     pub fn has_ca(&self) -> bool {
         self.ca.is_some()
     }
@@ -103,14 +106,16 @@ impl SavedRecord {
     }
 
     /// Adds the record to that in `dir`, whose services and limits stay.
-    pub(super) fn merge_into(&self, dir: &Path) -> CliResult {
+    pub(super) fn merge_into(&self, dir: &Path, parts: Parts) -> CliResult {
         BoardName::chosen(self.name.clone()).save(dir)?;
 
         for (file, saved) in &self.files {
+            if part::merge_file(parts, dir, file, saved)? {
+                continue;
+            }
+
             let path = dir.join(file);
-            if file == Path::new(SERVICES_FILE) {
-                add_saved_instances(dir, saved.as_bytes())?;
-            } else if !record::is_checked(file) {
+            if !record::is_checked(file) {
                 write_atomic(&path, saved).map_err(|error| CliError::file(&path, &error))?;
             } else {
                 merge_file(&CheckedFile::at(path), saved).map_err(CliError::other)?;

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use solder_base::system::if_exists;
-use solder_process::systemd::{environment, systemctl};
-use solder_service_runtime::{SINGLETON_DROP_IN, UNITS_DIR};
+use solder_process::systemd::{UNITS_DIR, environment};
+
+use crate::Parts;
 
 pub(super) const BACKUP_TIMER: &str = "solder-backup.timer";
 /// The timer's service creates only this directory. See `packaging/backup`.
 const DEFAULT_BACKUP_DIR: &str = "/var/backups/solder";
-const SINGLETON_PREFIX: &str = "solder-singleton@";
 
 /// Whether this is one of Solder's units that the package does not enable.
 pub(super) fn is_optional(unit: &str) -> bool {
-    let templates = [SINGLETON_PREFIX, "solder-render@", "solder-mirror@"];
+    let templates = ["solder-singleton@", "solder-render@", "solder-mirror@"];
     unit == BACKUP_TIMER || templates.iter().any(|prefix| unit.starts_with(prefix))
 }
 
@@ -27,11 +27,13 @@ pub(super) fn enabled() -> io::Result<Vec<String>> {
     Ok(units.into_iter().filter(|unit| is_optional(unit)).collect())
 }
 
-/// The drop-ins of Solder's units, and those that keep a singleton's unit from starting at boot.
-pub(super) fn drop_ins() -> io::Result<Vec<PathBuf>> {
+/// The drop-ins of Solder's units, and those that an extension has added to other units.
+pub(super) fn drop_ins(parts: Parts) -> io::Result<Vec<PathBuf>> {
+    let is_added = |file: &Path| parts.iter().any(|part| part.unit_drop_in() == Some(name(file)));
+
     let mut files = Vec::new();
     for dir in directories(".d")? {
-        let is_wanted = |file: &PathBuf| is_solders(&dir) || name(file) == SINGLETON_DROP_IN;
+        let is_wanted = |file: &PathBuf| is_solders(&dir) || is_added(file);
         files.extend(list(&dir)?.into_iter().filter(is_wanted));
     }
     Ok(files)
@@ -41,14 +43,6 @@ pub(super) fn drop_ins() -> io::Result<Vec<PathBuf>> {
 pub(super) fn overrides() -> io::Result<Vec<PathBuf>> {
     let paths = list(Path::new(UNITS_DIR))?.into_iter();
     Ok(paths.filter(|path| is_solders(path) && path.is_file()).collect())
-}
-
-/// If `unit` is a singleton, returns the file of the unit that it runs.
-pub(super) fn singleton_target(unit: &str) -> Option<PathBuf> {
-    let name = unit.strip_prefix(SINGLETON_PREFIX)?.trim_end_matches(".service");
-    let target = format!("{name}.service");
-    let path = systemctl(&["show", "--value", "--property=FragmentPath", "--", &target]).ok()?;
-    path.starts_with('/').then(|| path.trim_end().into())
 }
 
 /// Returns the directory that the backup timer's `settings` name, if the operator must create it.

@@ -27,13 +27,13 @@ use solder_cluster::board;
 use solder_config::Settings;
 use solder_process::systemd::{Unit, poll};
 use solder_process::{CliError, CliResult};
-use solder_service_runtime::RestoredDrains;
 
 pub use self::config_file::ConfigFiles;
 pub use self::error::JoinError;
 pub use self::membership::Membership;
 pub use self::wait::Joined;
 use crate::data_dir::{self, Replacement};
+use crate::{Parts, part};
 
 /// The fingerprint of the CA that has admitted this board, if any has.
 pub fn issuing_ca(settings: &Settings) -> Option<Vec<u8>> {
@@ -68,18 +68,19 @@ pub fn explain_failure(error: &JoinError, had_backup: bool) -> CliError {
 }
 
 /// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup.
-/// Otherwise, if the data is the obstacle, offers to do that and tries once more. Sets `backup` if
-/// it has moved the data.
+/// Otherwise, if the data is the obstacle, does that if `confirm_fresh` agrees, and tries once more.
+/// Sets `backup` if it has moved the data.
 pub fn join(
     unit: &Unit,
     settings: &Settings,
+    parts: Parts,
     is_fresh: bool,
     confirm_fresh: fn(JoinError) -> Result<(), JoinError>,
     backup: &mut Option<Replacement>,
 ) -> Result<Joined, JoinError> {
     let dir = &settings.data_dir;
     if is_fresh {
-        *backup = Some(back_up_data(unit, dir)?);
+        *backup = Some(back_up_data(unit, dir, parts)?);
     }
 
     let conflict = match wait::restart_and_wait(unit, settings, board::has_data(dir)) {
@@ -88,16 +89,16 @@ pub fn join(
     };
 
     confirm_fresh(conflict)?;
-    *backup = Some(back_up_data(unit, dir)?);
+    *backup = Some(back_up_data(unit, dir, parts)?);
 
     let had_data = false;
     wait::restart_and_wait(unit, settings, had_data)
 }
 
-fn back_up_data(unit: &Unit, dir: &Path) -> CliResult<Replacement> {
+fn back_up_data(unit: &Unit, dir: &Path, parts: Parts) -> CliResult<Replacement> {
     unit.stop()?;
     let owner = unit.require_owner(dir)?;
-    let drains = data_dir::inspect(dir, RestoredDrains::from_data_dir);
+    let drains = part::read_drains(parts, dir);
 
     data_dir::replace(dir, owner, |new| {
         if let Some(drains) = drains {

@@ -30,17 +30,16 @@ use solder_config::{Settings, member_options};
 use solder_process::CliResult;
 use solder_process::systemd::{Unit, poll};
 use solder_replica::snapshot;
-use solder_service_runtime::{RestoredDrains, saved_instance_ids};
 
 use crate::board_part::{Installation, PartReport};
 use crate::data_dir::{self, Replacement};
 use crate::file::Backup;
 use crate::restore::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
-use crate::revision;
 use crate::service::{Readiness, poll_serving};
 use crate::survey::{Survey, SurveyReport};
 use crate::tokens::TokenPrompt;
 use crate::warning::Warning;
+use crate::{Drains, Parts, part, revision};
 
 pub struct RestoreAttempt<'a> {
     // The operator's choices, which `solder restore --help` describes.
@@ -49,6 +48,7 @@ pub struct RestoreAttempt<'a> {
     pub bump_revision: Option<i64>,
     pub prompt: TokenPrompt,
 
+    pub parts: Parts,
     pub unit: &'a Unit,
     /// The settings from the backup, once its files are installed.
     pub settings: Settings,
@@ -92,7 +92,8 @@ impl<'a> RestoreAttempt<'a> {
         let drains = self.newer_drains(current.as_ref());
         let (board_name, keys) = self.replace_data(newest, &credentials, raised, drains)?;
         // The server runs no service from an unreadable file, so all need to be added again.
-        let services = saved_instance_ids(&self.settings.data_dir).unwrap_or_default();
+        let services =
+            part::saved_instances(self.parts, &self.settings.data_dir).unwrap_or_default();
         if let Some(installation) = &self.installation {
             installation.release()?;
         }
@@ -161,11 +162,11 @@ impl<'a> RestoreAttempt<'a> {
 
     /// The board's own drains, if they are newer than the backup. A rollback of the keys neither
     /// ends a drain nor brings an ended drain back.
-    fn newer_drains(&self, current: Option<&CurrentData>) -> Option<RestoredDrains> {
+    fn newer_drains(&self, current: Option<&CurrentData>) -> Option<Box<dyn Drains>> {
         if !current?.is_newer() {
             return None;
         }
-        data_dir::inspect(&self.settings.data_dir, RestoredDrains::from_data_dir)
+        part::read_drains(self.parts, &self.settings.data_dir)
     }
 
     fn choose_credentials(
@@ -192,7 +193,7 @@ impl<'a> RestoreAttempt<'a> {
         current: Option<&CurrentData>,
         credentials: &Credentials,
         raised: Option<Revision>,
-        drains: Option<RestoredDrains>,
+        drains: Option<Box<dyn Drains>>,
     ) -> CliResult<(String, u64)> {
         let dir = &self.settings.data_dir;
         let Credentials { ca, tokens, auth, .. } = credentials;
@@ -226,7 +227,7 @@ impl<'a> RestoreAttempt<'a> {
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
             if let Some(installation) = &mut self.installation {
-                if let Some(drains) = drains {
+                if drains.is_some() {
                     installation.plan.drains = drains;
                 }
                 installation.write_record(new)?;

@@ -32,6 +32,12 @@ use crate::progress;
 
 const UNIT: &str = "solder.service";
 
+/// The `RuntimeDirectory` of `solder.service`.
+pub const RUNTIME_DIR: &str = "/run/solder";
+
+/// Where the operator's units and drop-ins are.
+pub const UNITS_DIR: &str = "/etc/systemd/system";
+
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,\
                           User,Group,SupplementaryGroups,Environment,ConfigurationDirectory,\
                           StateDirectory,StatusErrno,EnvironmentFiles,UnsetEnvironment,ExecStart";

@@ -18,7 +18,7 @@ use crate::commands::cluster::restore::board_report;
 use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::prompt;
 use crate::support::systemd::Unit;
-use crate::{CliResult, Format, Output, Printer, Report};
+use crate::{CliResult, Format, Output, Printer, Program, Report};
 
 #[derive(Serialize)]
 struct BackupJoinReport {
@@ -43,9 +43,10 @@ impl Report for BackupJoinReport {
 
 pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) -> CliResult {
     reject_stdin(file)?;
-    let board = LocalBoard::find(unit, &format!("join --from-backup '{}'", file.display()))?;
+    let parts = Program::running().backup_parts;
+    let board = LocalBoard::find(unit, parts, &format!("join --from-backup '{}'", file.display()))?;
     let skip_hash_check = false;
-    let backup = Backup::read(file, skip_hash_check)?;
+    let backup = Backup::read(file, skip_hash_check, parts)?;
     let part = read_part(file, &board, args.fresh)?;
     let plan = PartPlan::new(&part, &backup.contents, &board)?;
 

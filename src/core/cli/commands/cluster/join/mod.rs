@@ -15,7 +15,7 @@ use solder_cluster::join::{Discovery, JoinUrl};
 
 use crate::support::prompt;
 use crate::support::systemd::Unit;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, Status};
 
 const ADMITTED_ADVICE: &str = "The cluster has admitted this board. To finish the join, fix the \
     problem and run `sudo systemctl restart solder`\n\
@@ -105,7 +105,14 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
     let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
     let old_ca = issuing_ca(&settings);
     let mut backup = None;
-    match join(&unit, &settings, is_fresh, confirm_fresh, &mut backup) {
+    match join(
+        &unit,
+        &settings,
+        Program::running().backup_parts,
+        is_fresh,
+        confirm_fresh,
+        &mut backup,
+    ) {
         Ok(joined) => {
             // `commit` deletes the backup, and returns `None`, if no client ever used that data.
             let old_data =

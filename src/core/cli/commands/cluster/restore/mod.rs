@@ -20,7 +20,7 @@ use solder_cluster::remedy::Remedy;
 
 use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -75,13 +75,14 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         .with_code(ErrorCode::Unsupported));
     };
     let command = format!("restore '{}'", file.display());
-    let board = LocalBoard::find(&unit, &command)?;
+    let parts = Program::running().backup_parts;
+    let board = LocalBoard::find(&unit, parts, &command)?;
     let settings = &board.settings;
     if !args.dry_run {
         require_root(&unit, &settings.data_dir, &command)?;
     }
 
-    let backup = Backup::read(file, args.skip_hash_check)?;
+    let backup = Backup::read(file, args.skip_hash_check, parts)?;
     let part = BoardPart::read_for(&board, file)?;
     let has_ca =
         part.as_ref().is_some_and(|part| part.record.has_ca()) || ca_copy::path(file).exists();
@@ -108,6 +109,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         keep_history: args.keep_history,
         bump_revision: args.bump_revision,
         prompt: tokens::prompt_until_valid,
+        parts,
         unit: &unit,
         settings: settings.clone(),
         backup: &backup,

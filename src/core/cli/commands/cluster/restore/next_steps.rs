@@ -13,7 +13,8 @@ use solder_backup::restore::RestoreOutcome;
 use solder_base::types::AuthState;
 use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
 use solder_cluster::startup::ClusterSummary;
-use solder_service_runtime::{Instance, InstanceId, parse_instance_key};
+
+use crate::Program;
 
 pub(crate) fn print(outcome: &RestoreOutcome<'_>) {
     let steps = NextSteps(outcome);
@@ -21,7 +22,12 @@ pub(crate) fn print(outcome: &RestoreOutcome<'_>) {
     steps.print_revived_credentials();
     steps.print_tokens();
     steps.print_boards();
-    steps.print_services();
+
+    for part in Program::running().backup_parts {
+        if let Some(advice) = part.advice_after_restore(outcome) {
+            errln!("{advice}");
+        }
+    }
 }
 
 #[derive(derive_more::Deref)]
@@ -210,38 +216,6 @@ impl NextSteps<'_> {
         let names = boards.map(|board| board.name.clone()).filter(|name| !name.is_empty());
         list_except(names.collect(), std::slice::from_ref(&self.name))
     }
-
-    /// Prints the commands that add this board's services again. Service checks are stored in a
-    /// file in the data directory, not in the snapshot, so a service that the file lacks is lost.
-    fn print_services(&self) {
-        let commands = self.backup.contents.keys.values().filter_map(|record| {
-            let (id, board) = parse_instance_key(&record.key)?;
-            let instance = Instance::parse(&record.value)?;
-            let is_configured =
-                instance.singleton || self.settings.services.services.contains_key(&id.id);
-            let is_kept = is_configured || self.services.contains(&id.id);
-            (board == self.name && !is_kept).then(|| add_command(&id, &instance))
-        });
-        let commands: String = commands.collect();
-        if !commands.is_empty() {
-            errln!(
-                "These services of this board were not restored, and will disappear from the \
-                 list. Add them again, each with its health check:{commands}"
-            );
-        }
-    }
-}
-
-/// Returns the command that registers an instance, on a new line.
-fn add_command(id: &InstanceId, instance: &Instance) -> String {
-    let mut command = format!("\n  solder service add {}", id.service);
-    if !id.is_default() {
-        command += &format!(" --id '{}'", id.id.replace('\'', r"'\''"));
-    }
-    if instance.port > 0 {
-        command += &format!(" --port {}", instance.port);
-    }
-    command
 }
 
 fn user_names(auth: &AuthState) -> Vec<String> {

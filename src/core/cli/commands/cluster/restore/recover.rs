@@ -19,7 +19,7 @@ use super::{board_report, tokens};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child};
 
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
@@ -90,14 +90,15 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     let mut signals = child::stop_signals()?;
     let mut backup = None;
     let is_alone = true;
-    let recovered =
-        convert(&unit, &settings, owner, choice, tokens::prompt_until_valid, &mut backup).and_then(
-            |conversion| {
-                let poll = async || poll_serving(&client, is_alone).await;
-                poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
-                Ok(conversion)
-            },
-        );
+    let parts = Program::running().backup_parts;
+    let prompt = tokens::prompt_until_valid;
+    let recovered = convert(&unit, &settings, parts, owner, choice, prompt, &mut backup).and_then(
+        |conversion| {
+            let poll = async || poll_serving(&client, is_alone).await;
+            poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
+            Ok(conversion)
+        },
+    );
     let Conversion { tokens, outdated_users, survey } = match recovered {
         Ok(conversion) => conversion,
         Err(error) => return Err(roll_back(&unit, backup, None, error, "recovered")),

@@ -24,8 +24,8 @@ use crate::commands::client::{self, ClientCommand};
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::{Unit, poll};
 use crate::{
-    Cli, CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report, Session,
-    argument_file,
+    Cli, CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Program, Report,
+    Session, argument_file,
 };
 
 #[derive(Args)]
@@ -89,7 +89,7 @@ fn back_up(
     printer: Printer,
 ) -> CliResult {
     let board = find_board(path)?;
-    let record = board.owner.run(|| SavedRecord::read(&board.settings.data_dir))??;
+    let record = board.owner.run(|| SavedRecord::read(&board.settings.data_dir, board.parts))??;
     let part = BoardPart::collect(&board, record, parse_job)?;
 
     let rotation = keep.map(|keep| Rotation::begin(path, &part.record.name, keep)).transpose()?;
@@ -142,7 +142,8 @@ fn find_board(path: &Path) -> CliResult<LocalBoard> {
         .with_code(ErrorCode::Unsupported));
     };
 
-    let mut board = LocalBoard::find(&unit, &format!("backup --full '{}'", path.display()))?;
+    let command = format!("backup --full '{}'", path.display());
+    let mut board = LocalBoard::find(&unit, Program::running().backup_parts, &command)?;
     unit.check_no_unfinished_restore()?;
     if let Some(error) = &board.config_error {
         errln!("Warning: saving the last valid config files, because of this error: {error}");

@@ -27,7 +27,7 @@ use solder_replica::snapshot::{self, SnapshotError};
 use self::salvage::SnapshotSalvageArgs;
 use self::save::SnapshotSaveArgs;
 use super::restore::next_steps;
-use crate::{CliError, CliResult, Format, Output, Report, Response, Session};
+use crate::{CliError, CliResult, Format, Output, Program, Report, Response, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -212,7 +212,7 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     let settings = restore_settings(args)?;
     let options = member_options(&settings);
 
-    let backup = Backup::read(&args.file, args.skip_hash_check)?;
+    let backup = Backup::read(&args.file, args.skip_hash_check, Program::running().backup_parts)?;
     let ca = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
 
     let config = startup::RestoreConfig {

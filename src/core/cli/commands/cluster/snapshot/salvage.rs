@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use solder_backup::ca_copy;
+use solder_backup::{ca_copy, data_dir};
 use solder_mvcc::store::Loss;
 use solder_replica::snapshot::{Salvage, SnapshotScope};
 
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Progress, Report, Session};
 
 #[derive(Args)]
 pub(crate) struct SnapshotSalvageArgs {
@@ -98,7 +98,7 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
     }
 
     let scope = if local_ca.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
-    keep_outputs_off(&mut salvage, &args.data_dir)?;
+    add_keys_of_extensions(&mut salvage, &args.data_dir)?;
     salvage.save(scope)?;
     drop(progress);
     report.file = Some(args.file.display().to_string());
@@ -112,19 +112,12 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
     ca_path.map(drop)
 }
 
-/// The snapshot may go to a new SD card, which knows the outputs only from its keys.
-#[cfg(feature = "gpio")]
-fn keep_outputs_off(salvage: &mut Salvage, data_dir: &Path) -> CliResult {
-    let runtime_dir = Path::new(crate::support::long_running::SERVER_RUNTIME_DIR);
-    let read =
-        |dir: &Path| Some(solder_device_runtime::saved_keys_of_stopped_outputs(dir, runtime_dir));
-    for (key, value) in solder_backup::data_dir::inspect(data_dir, read).unwrap_or_default() {
-        salvage.put(key, value)?;
+fn add_keys_of_extensions(salvage: &mut Salvage, dir: &Path) -> CliResult {
+    for part in Program::running().backup_parts {
+        let keys = data_dir::inspect(dir, |dir| Some(part.salvaged_keys(dir)));
+        for (key, value) in keys.unwrap_or_default() {
+            salvage.put(key, value)?;
+        }
     }
-    Ok(())
-}
-
-#[cfg(not(feature = "gpio"))]
-fn keep_outputs_off(_: &mut Salvage, _: &Path) -> CliResult {
     Ok(())
 }
