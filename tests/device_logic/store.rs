@@ -10,8 +10,9 @@ use std::time::Duration;
 use solder_base::types::limits::TXN_OPS_MAX;
 use solder_base::types::{
     Bytes, Compare, CompareValue, Error, KeyRange, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
+    txn,
 };
-use solder_device_logic::{KeyRow, txn};
+use solder_device_logic::KeyRow;
 use solder_mvcc::store::check_txn;
 
 /// A *row* is one version of a key. A row with `tombstone` records a deletion.

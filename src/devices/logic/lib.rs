@@ -70,9 +70,10 @@ mod tests;
 mod threshold;
 mod token_client;
 mod trust;
-pub mod txn;
 mod wire;
 mod wiring;
+
+pub use solder_base::types::txn;
 
 pub use self::action::{Action, ActionError, parse_level};
 pub use self::automation::{Automation, AutomationStatus, AutomationStatuses, Form};

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::types::txn::delete;
 use solder_base::types::{Error, KeyRange, TxnRequest};
 use solder_cluster::member::Cluster;
-use solder_device_logic::txn::delete;
 use solder_device_logic::{BoardList, DeviceName, KeyPart};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

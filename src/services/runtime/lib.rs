@@ -36,6 +36,8 @@ mod settings;
 mod singletons;
 pub mod views;
 
+pub use solder_base::types::TASK_ERRORS_PREFIX;
+
 pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
 pub use self::budget::CatalogBudget;
@@ -48,7 +50,7 @@ pub use self::drain::{DrainError, OwnDrains};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
 pub use self::instance::{CheckState, Instance, Status};
 pub use self::names::{
-    InstanceId, NameError, SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_instance_key,
+    InstanceId, NameError, SERVICES_PREFIX, dns_label, key, parse_instance_key,
     parse_registration_key, validate_id, validate_name,
 };
 pub use self::probe::{CheckError, IpNetwork, ParseNetworkError, Probe};

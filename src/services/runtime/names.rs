@@ -23,10 +23,6 @@ pub(super) const REGISTRATION_PREFIXES: [&str; 2] = [DEFAULT_REGISTRATIONS, OTHE
 /// Percent-encoding can triple an ID's length, and the result must fit in a key.
 const ID_BYTES_MAX: usize = 128;
 
-/// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as
-/// `solder render`.
-pub const TASK_ERRORS_PREFIX: &str = "solder/trouble/";
-
 /// The maximum length of a DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 

@@ -6,12 +6,12 @@
 //! cluster settings are not keys.
 
 use solder_base::types::PRIVATE_PREFIX;
+use solder_base::types::TASK_ERRORS_PREFIX;
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Label, Limit,
 };
 use solder_programs::alert::ALERTS;
-use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyKind {

@@ -39,13 +39,13 @@ use std::cell::Cell;
 
 use async_io::Timer;
 use futures_lite::future::or;
+use solder_base::types::TASK_ERRORS_PREFIX;
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, Options};
 use solder_process::backoff::{Backoff, RECONNECT};
 use solder_process::{CliError, CliResult, ErrorCode, child, go};
 use solder_programs::alert::ALERTS;
-use solder_service_runtime::TASK_ERRORS_PREFIX;
 
 use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};

@@ -1,10 +1,11 @@
 //! Virtual numbers: a set point and a reading in the hall drive a heater in the shed.
 
+use solder_base::types::txn;
 use solder_device_logic::controller::{
     CheckResult, DeviceSpec, Dimming, NoValue, NumberSpec, ReportCheck, Role, TopicSpec, TopicValue,
 };
 use solder_device_logic::{
-    DeviceName, DeviceRegistry, EffectError, Failure, Health, Number, NumberRange, Outcome, txn,
+    DeviceName, DeviceRegistry, EffectError, Failure, Health, Number, NumberRange, Outcome,
 };
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use solder_base::types::txn::{delete, put};
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose};
-use solder_device_logic::txn::{delete, put};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use crate::sim::{BoardId, World};

@@ -1,6 +1,6 @@
 //! What a command gets from the command line besides its own arguments.
 
-use std::pin::Pin;
+use solder_base::signal::Boxed;
 
 use crate::{CliResult, GlobalArgs, LongRunning, Printer, Session};
 
@@ -30,20 +30,17 @@ impl From<LongRunning> for ClientNeeds {
     }
 }
 
-/// A client command that has started. Its future is large, so it is kept off the stack.
-type Running<'a> = Pin<Box<dyn Future<Output = CliResult> + 'a>>;
-
 impl Context {
     pub(crate) fn new(globals: GlobalArgs, as_etcdctl: bool) -> Context {
         Context { printer: Printer::new(globals.format()), globals, as_etcdctl }
     }
 
     /// Runs a client command in a new session. If the command fails, adds the likely cause to its
-    /// error.
+    /// error. The future is boxed to keep it off the stack, because it is large.
     pub fn run_client(
         self,
         needs: ClientNeeds,
-        command: impl FnOnce(&Session) -> Running<'_>,
+        command: impl FnOnce(&Session) -> Boxed<'_, CliResult>,
     ) -> CliResult {
         let mut session = Session::new(self.globals, needs.server, self.as_etcdctl)?;
         // As etcdctl, a command may be talking to etcd, which does not know unit tokens.
@@ -54,7 +51,7 @@ impl Context {
     }
 }
 
-fn finish(command: Running<'_>, session: &Session) -> CliResult {
+fn finish(command: Boxed<'_, CliResult>, session: &Session) -> CliResult {
     async_io::block_on(async {
         let done = session.run_diagnosed(command).await;
         done.map_err(|error| session.add_login_hint(error))?;

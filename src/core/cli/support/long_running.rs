@@ -14,10 +14,7 @@ use solder_client::client::{Client, Endpoint, Options};
 use solder_cluster::access::{RunningCommand, issue_unit_token};
 use solder_cluster::auth::Scope;
 
-use super::systemd::OwnUnit;
-
-/// The `RuntimeDirectory` of `solder.service`.
-pub(crate) const SERVER_RUNTIME_DIR: &str = "/run/solder";
+use super::systemd::{OwnUnit, RUNTIME_DIR};
 
 pub struct LongRunning {
     /// The command's name and main argument. Other users can read it.
@@ -57,7 +54,7 @@ impl LongRunning {
             client.options().authorization.is_some() || endpoints.iter().any(Endpoint::is_tls);
         if !has_credential
             && let (Some(unit), Some(scope)) = (&unit, self.scope)
-            && let Ok(header) = issue_unit_token(Path::new(SERVER_RUNTIME_DIR), &unit.name, scope)
+            && let Ok(header) = issue_unit_token(Path::new(RUNTIME_DIR), &unit.name, scope)
         {
             let options = Options { authorization: Some(header), ..client.options().clone() };
             *client = Client::new(options);

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until, within};
+use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
 use solder_cluster::member::{WatchStream, into_events};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
-use solder_device_logic::txn::{if_unchanged, put};
 use solder_device_logic::{
     Action, Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
 };

@@ -8,13 +8,13 @@
 
 use std::collections::BTreeMap;
 
+use solder_base::types::txn::{delete, if_unchanged, put};
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, ReservePurpose,
     Revision, TxnOp, TxnRequest,
 };
 use solder_cluster::member::Cluster;
 use solder_device_logic::remote::Withdrawal;
-use solder_device_logic::txn::{delete, if_unchanged, put};
 use solder_device_logic::{DeviceName, KeyPart};
 use solder_mvcc::store::RevRecord;
 

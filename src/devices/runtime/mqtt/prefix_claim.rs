@@ -19,10 +19,10 @@ use std::path::Path;
 use std::slice;
 use std::time::{Duration, Instant};
 
+use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
 use solder_cluster::board::Hardware;
 use solder_cluster::member::Cluster;
-use solder_device_logic::txn::{if_unchanged, put};
 
 use super::error::SessionError;
 use super::reconciler::Message;

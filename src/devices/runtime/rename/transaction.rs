@@ -9,11 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use solder_base::types::txn::{delete, put};
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnOp, TxnRequest,
 };
 use solder_device_logic::controller::ANONYMOUS_CLIENT;
-use solder_device_logic::txn::{delete, put};
 use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow};
 
 use super::moves::MovedRows;

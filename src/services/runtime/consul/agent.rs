@@ -4,7 +4,8 @@
 use std::time::Instant;
 
 use serde::Serialize;
-use solder_base::signal::within;
+use solder_base::pieces::{Disconnected, Rows, Sink};
+use solder_base::signal::{Boxed, within};
 use solder_cluster::auth::Need;
 
 use super::blocking::hash;
@@ -14,9 +15,9 @@ use super::checks::{
 use super::filter::Filter;
 use super::model::{RowKind, ServiceRow, unpublished_entry};
 use super::nodes::Node;
-use super::output::{Body, Disconnected, Outcome, Response, RowWriter, Rows, Sink, encode};
+use super::output::{Body, Outcome, Response, RowWriter, encode};
 use super::parameters::Parameters;
-use super::{Boxed, Consul, ConsulError, service_keys};
+use super::{Consul, ConsulError, service_keys};
 use crate::{Entry, InstanceId, Query, Status};
 
 pub(super) enum AgentQuery {

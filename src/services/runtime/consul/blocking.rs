@@ -21,14 +21,15 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{self, yield_now};
 use smol::lock::Mutex;
-use solder_base::signal::within;
+use solder_base::pieces::{Disconnected, Rows, Sink};
+use solder_base::signal::{Boxed, within};
 use solder_base::types::{Error, NodeId};
 
 use super::nodes::Nodes;
-use super::output::{Body, Disconnected, Response, Rows, Sink};
+use super::output::{Body, Response};
 use super::parameters::{Parameters, Selection};
 use super::view::{CatalogQuery, View};
-use super::{Boxed, Consul, ConsulError, DeferredList, ListQuery, Reply};
+use super::{Consul, ConsulError, DeferredList, ListQuery, Reply};
 use crate::Query;
 use crate::views::SHORT_LIST_INSTANCES_MAX;
 
@@ -215,10 +216,10 @@ async fn next_version(previous: Version, view: &View) -> Version {
         return previous;
     }
 
-    let mut hasher = DefaultHasher::new();
-    let last_piece = view.write(&mut hasher).await.expect("a hasher does not disconnect");
-    hasher.write(&last_piece);
-    let result_hash = hasher.finish();
+    let mut sink = HashingSink(DefaultHasher::new());
+    let last_piece = view.write(&mut sink).await.expect("a hasher does not disconnect");
+    sink.0.write(&last_piece);
+    let result_hash = sink.0.finish();
 
     let index = if result_hash == previous.result_hash {
         previous.index
@@ -235,9 +236,11 @@ pub(super) fn hash(value: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-impl Sink for DefaultHasher {
+struct HashingSink(DefaultHasher);
+
+impl Sink for HashingSink {
     fn send(&mut self, piece: Vec<u8>) -> Boxed<'_, Result<(), Disconnected>> {
-        self.write(&piece);
+        self.0.write(&piece);
         Box::pin(future::ready(Ok(())))
     }
 }

@@ -31,9 +31,10 @@ mod request;
 mod status;
 mod view;
 
-use std::pin::Pin;
 use std::rc::Rc;
 
+pub use solder_base::pieces::{Disconnected, Rows, Sink};
+pub use solder_base::signal::Boxed;
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
@@ -41,7 +42,7 @@ use solder_cluster::member::Cluster;
 use self::agent::AgentQuery;
 pub use self::blocking::Cache;
 pub use self::error::ConsulError;
-pub use self::output::{Body, Disconnected, Outcome, Response, Rows, Sink};
+pub use self::output::{Body, Outcome, Response};
 use self::parameters::{Parameters, Selection};
 use self::request::Call;
 pub use self::request::Request;
@@ -51,9 +52,6 @@ use crate::{Catalog, SERVICES_PREFIX, ServicesHandle};
 
 /// A cluster is one datacenter, with Consul's default name.
 const DATACENTER: &str = "dc1";
-
-/// A boxed future. Unlike an `async fn`, its code is not compiled again into the calling crate.
-pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// The parts of this board that a request uses.
 pub struct Consul<'a> {

@@ -7,8 +7,8 @@ use std::mem;
 
 use futures_lite::future::yield_now;
 use serde::Serialize;
+use solder_base::pieces::{Disconnected, Rows, Sink};
 
-use super::Boxed;
 use super::filter::Filter;
 use crate::Status;
 
@@ -36,21 +36,6 @@ pub enum Outcome {
 pub enum Body {
     Complete(Vec<u8>),
     Streamed(Box<dyn Rows>),
-}
-
-/// A result that is encoded while it is sent.
-pub trait Rows {
-    /// Encodes the result. Returns its last piece, and sends any earlier pieces to `sink`.
-    fn write<'a>(&'a self, sink: &'a mut dyn Sink) -> Boxed<'a, Result<Vec<u8>, Disconnected>>;
-}
-
-/// The client has closed the connection.
-#[derive(Debug)]
-pub struct Disconnected;
-
-/// Receives the pieces of a result.
-pub trait Sink {
-    fn send(&mut self, piece: Vec<u8>) -> Boxed<'_, Result<(), Disconnected>>;
 }
 
 impl Response {

@@ -3,12 +3,13 @@
 
 use serde_json::{Value, json};
 use solder_base::input::Url;
+use solder_base::signal::Boxed;
 use solder_base::types::{Error, NodeId};
 use solder_cluster::member::MemberInfo;
 
 use super::nodes::Node;
 use super::output::Response;
-use super::{Boxed, Consul, ConsulError, DATACENTER};
+use super::{Consul, ConsulError, DATACENTER};
 
 /// The Consul version whose API Solder implements. Clients choose features by it, so it is the
 /// oldest version on which Nomad places a job with a service.

@@ -4,11 +4,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::Boxed;
+use solder_base::pieces::{Disconnected, Rows, Sink};
+use solder_base::signal::Boxed;
+
 use super::checks::{CheckRow, instance_checks, node_checks, service_id, status_name};
 use super::model::{CatalogRow, HealthRow, NodeRow, RowKind, ServiceRow};
 use super::nodes::{Node, Nodes};
-use super::output::{Disconnected, RowWriter, Rows, Sink, encode};
+use super::output::{RowWriter, encode};
 use super::parameters::Selection;
 use crate::Entry;
 

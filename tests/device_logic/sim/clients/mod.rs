@@ -13,8 +13,8 @@ mod remote;
 
 use std::time::Duration;
 
+use solder_base::types::txn::put;
 use solder_base::types::{Bytes, LeaseId, TxnRequest};
-use solder_device_logic::txn::put;
 use solder_device_logic::{Action, DeviceName, KeyPart, Level, Outcome};
 
 use self::remote::RemoteClient;

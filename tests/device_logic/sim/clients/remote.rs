@@ -10,9 +10,9 @@
 
 use std::time::Duration;
 
+use solder_base::types::txn::{delete, if_unchanged, put};
 use solder_base::types::{CallTimeouts, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
-use solder_device_logic::txn::{delete, if_unchanged, put};
 use solder_device_logic::{Failure, KeyPart, Level, Outcome, Report};
 
 use super::{Command, CommandId};

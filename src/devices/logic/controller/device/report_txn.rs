@@ -16,14 +16,14 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use solder_base::types::{Bug, Bugs, LeaseId, TxnOp, TxnRequest};
+use solder_base::types::{Bug, Bugs, LeaseId, TxnOp, TxnRequest, txn};
 
 use super::Device;
 use super::mailbox::Claimed;
 use crate::controller::cluster::DeviceKeys;
 use crate::controller::conditions::UtcClock;
 use crate::controller::saved::SavedState;
-use crate::{Action, KeyPart, Number, ReportClock, StoredCommand, txn};
+use crate::{Action, KeyPart, Number, ReportClock, StoredCommand};
 
 /// What the reports of all devices in one write have in common.
 #[derive(Clone, Copy)]

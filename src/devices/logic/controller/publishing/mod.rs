@@ -20,17 +20,17 @@ mod throttle;
 
 use std::time::Duration;
 
-use solder_base::types::{Backoff, Bytes, Error, LeaseId, ReservePurpose, TxnOp, TxnRequest};
+use solder_base::types::{Backoff, Bytes, Error, LeaseId, ReservePurpose, TxnOp, TxnRequest, txn};
 
 use self::stale_keys::StaleKeys;
 use self::throttle::{DueReport, Throttle};
+use crate::BoardList;
 use crate::controller::cluster::{ClusterLink, KeyCache};
 use crate::controller::common::{Deadlines, Urgency};
 use crate::controller::conditions::UtcClock;
 use crate::controller::device::{Device, Devices, ReportContext, to_json};
 use crate::controller::interface::{BoardView, Config, Effect};
 use crate::controller::storage::GuardFile;
-use crate::{BoardList, txn};
 
 /// The pauses after failed writes and lease requests. `freshness` relies on the longest pause.
 const WRITE_RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));

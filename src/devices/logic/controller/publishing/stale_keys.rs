@@ -9,14 +9,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bytes, KeyRange, LeaseId, TxnOp};
+use solder_base::types::{Bug, Bytes, KeyRange, LeaseId, TxnOp, txn};
 
 use super::ReportPublisher;
 use crate::controller::cluster::{DeviceKeys, KeyCache};
 use crate::controller::common::Deadlines;
 use crate::controller::device::{Device, Devices};
 use crate::controller::interface::BoardView;
-use crate::{DeviceName, KeyPart, UNKNOWN, txn};
+use crate::{DeviceName, KeyPart, UNKNOWN};
 
 /// This limit keeps a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DELETES_MAX: usize = 60;

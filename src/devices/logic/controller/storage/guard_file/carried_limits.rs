@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use solder_base::types::{LeaseId, TxnOp};
+use solder_base::types::{LeaseId, TxnOp, txn};
 
 use super::GuardFile;
 use crate::controller::cluster::{DeviceKeys, KeyCache};
 use crate::controller::common::Deadlines;
 use crate::controller::saved::{Guard, NO_VERSION, OffOverride, UNREADABLE_LIMIT};
-use crate::{DeviceName, KeyPart, Limit, rename_in_conditions, txn};
+use crate::{DeviceName, KeyPart, Limit, rename_in_conditions};
 
 /// With the reports in the same transaction, this stays below `limits::TXN_OPS_MAX`.
 const TXN_LIMITS_MAX: usize = 16;
