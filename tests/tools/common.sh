@@ -56,9 +56,23 @@ with_only_loopback() {
     unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"
 }
 
+# with_lock DIR COMMAND...: runs a command while no other process has locked the directory, which is created if necessary.
+# A command that fills a cache must check for a finished cache itself, and must not delete DIR.
+# Child processes share the lock through descriptor 9. Close that descriptor for a process that keeps running.
+with_lock() {
+    mkdir -p "$1"
+    {
+        if ! flock --wait 5 9; then
+            echo "${0##*/}: waiting for another process that has locked $1" >&2
+            flock 9
+        fi
+        "${@:2}"
+    } 9<"$1"
+}
+
 # apt_install PACKAGE...: installs the Debian packages that are missing, without starting their services.
 apt_install() {
-    local package missing=() policy=/usr/sbin/policy-rc.d own_policy='' status=0
+    local package missing=()
     for package; do
         if [[ $(dpkg-query -W -f '${Status}' "${package%%=*}" 2>/dev/null) != *' installed' ]]; then
             missing+=("$package")
@@ -66,7 +80,13 @@ apt_install() {
     done
     [ "${#missing[@]}" -gt 0 ] || return 0
 
-    echo "installing ${missing[*]}" >&2
+    # apt's own lock does not cover policy-rc.d, which another run would remove during this installation.
+    with_lock /var/lib/dpkg install_without_services "${missing[@]}"
+}
+
+install_without_services() {
+    local policy=/usr/sbin/policy-rc.d own_policy='' status=0
+    echo "installing $*" >&2
     # One unreachable source fails the update. The installation shows whether that source matters.
     as_root apt-get -qq update || echo "some package lists could not be updated" >&2
     if [ ! -e "$policy" ]; then
@@ -75,7 +95,7 @@ apt_install() {
         printf '#!/bin/sh\nexit 101\n' | as_root install -m 755 /dev/stdin "$policy"
     fi
     as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -y -o DPkg::Lock::Timeout=600 \
-        --no-install-recommends install "${missing[@]}" >/dev/null || status=$?
+        --no-install-recommends install "$@" >/dev/null 9<&- || status=$?
     if [ -n "$own_policy" ]; then
         as_root rm "$policy"
     fi
@@ -130,13 +150,15 @@ END
 # The environment is reused until the requirements change.
 python_venv() {
     venv=$cache_home/solder-venvs/$1
-    shift
-    if [ "$(cat "$venv/.ready" 2>/dev/null)" != "$*" ]; then
-        rm -rf "$venv"
-        "${PYTHON:-python3}" -m venv "$venv"
-        "$venv/bin/pip" install --quiet --no-compile --disable-pip-version-check "$@"
+    with_lock "${venv%/*}" create_venv "${@:2}"
+}
+
+create_venv() {
+    [ "$(cat "$venv/.ready" 2>/dev/null)" != "$*" ] || return 0
+    rm -rf "$venv"
+    "${PYTHON:-python3}" -m venv "$venv" &&
+        "$venv/bin/pip" install --quiet --no-compile --disable-pip-version-check "$@" &&
         echo "$*" >"$venv/.ready"
-    fi
 }
 
 # For the first process of a PID namespace: kills all others, so that none creates a file while the script deletes their files.
