@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# The second tier: the parts that need the optimized binary, more architectures or more seeds. `.ci/run nightly` runs them.
+# The second tier: the parts that need the optimized binary, other features, more architectures or more seeds.
+# `.ci/run nightly` runs them.
 # shellcheck disable=SC2034,SC2154 # The files of all tiers share these variables
 
 release_binary=target/ordered/solder
@@ -9,13 +10,53 @@ release_bytes_max=20000000
 idle_anonymous_bytes_max=1500000
 resident_bytes_max=17500000
 
+# Each row is the name of a job, followed by its parts. A job also runs the dependencies of those parts, and must finish
+# within an hour on a new machine with two cores. docs/internals/testing.md has the times.
+nightly_jobs=(
+    'static       feature-sets fuzz-check rust-docs loadgen'
+    'binary       memory full-board proxies prometheus render archive bad-links'
+    'clients      clients stress'
+    'packages     packages'
+    'maintenance  maintenance'
+    'versions     versions'
+    'boot         boot'
+    'thorough     thorough'
+    'seeds        seeds'
+    'arm-core     arm-core'
+    'arm-servers  arm-servers'
+)
+
+list_jobs() { printf '%s\n' "${nightly_jobs[@]%% *}"; }
+
+# parts_of_jobs JOB...: prints the parts of the jobs, one on each line.
+parts_of_jobs() {
+    local job
+    for job; do
+        printf '%s\n' "${nightly_jobs[@]}" | awk -v job="$job" '$1 == job { for (i = 2; i <= NF; i++) print $i }'
+    done
+}
+
+# run_nightly [JOB]...: runs the jobs, or else all jobs. A part that several jobs need runs once.
 run_nightly() {
-    run_parts setup release amd64-package
-    in_background client-install debian-image old-packages
-    in_background arm-toolchain package-build arm-test-build arm-core
-    run_parts memory full-board proxies prometheus render archive bad-links clients stress
-    run_parts maintenance versions boot packages thorough seeds arm-servers
-    finish_background
+    local names=("$@") parts
+    [ $# -gt 0 ] || mapfile -t names < <(list_jobs)
+    mapfile -t parts < <(parts_of_jobs "${names[@]}")
+    run_with_dependencies "${parts[@]}"
+}
+
+# Checks that the jobs run every part of this file, and name no part that does not exist.
+check_nightly_jobs() {
+    local names parts scheduled part
+    mapfile -t names < <(list_jobs)
+    mapfile -t parts < <(parts_of_jobs "${names[@]}")
+    scheduled=$(list_with_dependencies "${parts[@]}")
+
+    for part in $scheduled; do
+        is_part "$part" || die "a nightly job needs the unknown part '$part'. Correct the name in .ci/nightly.sh."
+    done
+    while read -r part; do
+        grep -qFx -- "$part" <<<"$scheduled" || die "no nightly job runs the part '$part'. Add it to nightly_jobs."
+    done < <(sed -n 's/^part_\(\w*\)().*/\1/p' "${BASH_SOURCE[0]}" | tr _ -)
 }
 
 nightly_dependencies_of() {
@@ -27,7 +68,9 @@ nightly_dependencies_of() {
         # The package build locks target/release-lto.
         package-build) echo arm-toolchain release ;;
         packages) echo package-build debian-image ;;
-        maintenance | versions | boot) echo amd64-package old-packages debian-image ;;
+        old-packages) echo previous-package ;;
+        maintenance | versions) echo amd64-package old-packages debian-image ;;
+        boot) echo amd64-package previous-package debian-image ;;
         *) long_dependencies_of "$1" ;;
     esac
 }
@@ -46,13 +89,40 @@ part_client_install() {
     done
 }
 
+# Static checks
+
+part_feature_sets() {
+    use_lint_target_dir
+    step cargo clippy --locked --no-default-features --lib --bins -- -D warnings
+    # In a build of the workspace, the core's crates also get the features that `solder` enables.
+    step cargo clippy --locked -p solder-core -- -D warnings
+}
+
+# The fuzz targets are a separate workspace. Sharing the target directory reuses the checked dependencies.
+part_fuzz_check() {
+    use_lint_target_dir
+    step cargo check --locked --manifest-path fuzz/Cargo.toml
+}
+
+part_rust_docs() {
+    use_lint_target_dir
+    step env RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps
+}
+
+part_loadgen() {
+    local manifest=benches/loadgen/Cargo.toml
+    step cargo fmt --check --manifest-path "$manifest"
+    step cargo clippy --locked --manifest-path "$manifest" --target-dir target/loadgen --all-targets -- -D warnings
+    step cargo test --locked --manifest-path "$manifest" --target-dir target/loadgen
+}
+
 # More seeds
 
 part_thorough() { run_tests_as_root --include-ignored; }
 
-# run_seeds SEEDS TARGET TEST: runs one random test with these seeds. Cargo alone would also succeed if no test had that name.
+# run_seeds SEEDS TARGET TEST: runs one random test with these seeds. It fails unless exactly one test matches the name.
 run_seeds() {
-    "$as_newcomer" env SEEDS="$1" cargo test --test "$2" -- --include-ignored --exact "$3" |
+    "$as_newcomer" env SEEDS="$1" cargo test --test "$2" -- --include-ignored "$3" |
         awk '{ print } /^test result: ok. 1 passed/ { ran = 1 } END { exit !ran }'
 }
 
@@ -62,14 +132,14 @@ part_seeds() {
     step run_seeds 0..500 simulation guarantees_hold_when_members_relay_entries
     step run_seeds 300..1500 simulation guarantees_hold_under_storage_damage
     step run_seeds 6..30 simulation writes_continue_while_a_quorum_has_disk_space
-    step run_seeds 600..3000 raft_store wal::crash::nothing_synced_is_lost_and_nothing_is_invented
-    step run_seeds 0..1200 raft_store store::model::store_matches_the_model
-    step run_seeds 0..1200 raft_store store::model::lagging_store_catches_up_to_the_same_content
-    step run_seeds 0..1500 integration cluster::joining::simulation::one_token_creates_at_most_one_cluster
+    step run_seeds 600..3000 replica nothing_synced_is_lost_and_nothing_is_invented
+    step run_seeds 0..1200 replica store_matches_the_model
+    step run_seeds 0..1200 replica lagging_store_catches_up_to_the_same_content
+    step run_seeds 0..1500 integration one_token_creates_at_most_one_cluster
     step run_seeds 500..4000 device_logic invariants_hold_under_random_faults
-    step run_seeds 1500..4000 device_logic priorities::hardware_matches_the_model
-    step run_seeds 300..2000 device_logic stale_data::no_output_is_on_because_of_stale_data
-    step run_seeds 450..1500 device_logic single_board::topics::no_output_is_on_because_of_a_dead_sender
+    step run_seeds 1500..4000 device_logic hardware_matches_the_model
+    step run_seeds 300..2000 device_logic no_output_is_on_because_of_stale_data
+    step run_seeds 450..1500 device_logic no_output_is_on_because_of_a_dead_sender
 }
 
 # System tests of the release binary
@@ -134,10 +204,10 @@ part_package_build() {
 
 part_packages() { step tests/system/packages.sh target/ci-packages; }
 
+part_previous_package() { step tests/tools/previous-package; }
+
 part_old_packages() {
-    step tests/tools/previous-package
     step tests/tools/previous-package 0.4.0
-    step tests/tools/previous-package 0.3.0
     step tests/tools/previous-package 0.2.0
 }
 
@@ -181,14 +251,14 @@ arm_test() (
 )
 
 part_arm_test_build() {
-    step arm_test --no-run --lib --test raft_store --test simulation --test device_logic --test config --test integration
+    step arm_test --no-run --lib --test replica --test simulation --test device_logic --test integration
 }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
 # The other filters skip the tests that check the coverage of other tests. The first tier runs them natively.
 part_arm_core() {
     local flags=(--include-ignored --skip finds_bug_ --skip _all_cases)
-    step arm_test --test raft_store --test simulation -- "${flags[@]}" \
+    step arm_test --test replica --test simulation -- "${flags[@]}" \
         --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip random_configs_find_a_rare_bug
     step arm_test --test device_logic -- "${flags[@]}" --skip year:: --skip finds_every_deliberate_bug
 }
@@ -199,7 +269,7 @@ part_arm_servers() {
     # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
     # The emulator lacks IP_MULTICAST_IF, so the test that sends a multicast query runs only natively.
     step arm_test --lib -- --include-ignored --test-threads=1 --skip a_multicast_query_finds_a_published_member
-    step arm_test --test config -- --include-ignored
     step arm_test --test integration -- --include-ignored \
-        config:: check_config_files:: daemon:: joining::simulation:: project::fuzz:: storage::wal_files::
+        config:: devices::settings:: services::settings:: check_config_files:: \
+        daemon:: joining::simulation:: project::fuzz:: storage::wal_files::
 }

@@ -11,7 +11,7 @@ run_first_tier() {
     run_parts setup fresh-copy readme-run readme-test
 
     # The slow tests mostly wait, and the compilers fill those waits.
-    in_background arm-toolchain arm-build lint loadgen
+    in_background arm-toolchain arm-build lint
     in_background rust-lint
     run_parts slow-tests arm-serve
     finish_background
@@ -62,26 +62,19 @@ part_fresh_copy() { step "$as_newcomer" --fresh; }
 part_lint() {
     step .ci/lint
     step tests/tools/previous-package --check
+    step check_nightly_jobs
 }
+
+# Cargo allows one build at a time in a target directory, so the static checks share a directory of their own.
+use_lint_target_dir() { export CARGO_TARGET_DIR=$PWD/target/lint; }
 
 part_rust_lint() {
-    # Cargo allows one build at a time in a target directory.
-    export CARGO_TARGET_DIR=$PWD/target/lint
+    use_lint_target_dir
     step cargo fmt --all --check
     step cargo clippy --locked --all-targets -- -D warnings
-    step cargo clippy --locked --no-default-features --lib --bins -- -D warnings
-    # The fuzz targets are a separate workspace. Sharing the target directory reuses the checked dependencies.
-    step cargo check --locked --manifest-path fuzz/Cargo.toml
-    step env RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps
+    step env RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps -p solder-client
     step tests/tools/client-api
     step cargo package --locked --workspace --no-verify --allow-dirty --quiet
-}
-
-part_loadgen() {
-    local manifest=benches/loadgen/Cargo.toml
-    step cargo fmt --check --manifest-path "$manifest"
-    step cargo clippy --locked --manifest-path "$manifest" --target-dir target/loadgen --all-targets -- -D warnings
-    step cargo test --locked --manifest-path "$manifest" --target-dir target/loadgen
 }
 
 # The README's quick start, and the tests that it leaves out

@@ -19,6 +19,18 @@ list_parts() {
     compgen -A function part_ | sed 's/^part_//; s/_/-/g'
 }
 
+is_part() { list_parts | grep -Fx -- "$1" >/dev/null; }
+
+# list_with_dependencies PART...: prints each part after the parts that it depends on. A part can appear several times.
+list_with_dependencies() {
+    local part dependencies
+    for part; do
+        read -ra dependencies <<<"$(dependencies_of "$part")"
+        list_with_dependencies "${dependencies[@]}"
+        echo "$part"
+    done
+}
+
 # step COMMAND...: runs a command within a part, and prints its duration.
 step() {
     local start=$SECONDS
@@ -68,12 +80,11 @@ run_parts() {
 }
 
 run_with_dependencies() {
-    local part dependencies
-    for part; do
-        [ -z "$(result_of "$part")" ] || continue
-        read -ra dependencies <<<"$(dependencies_of "$part")"
-        run_with_dependencies "${dependencies[@]}"
-        run_part "$part"
+    local part
+    for part in $(list_with_dependencies "$@"); do
+        if [ -z "$(result_of "$part")" ]; then
+            run_part "$part"
+        fi
     done
 }
 

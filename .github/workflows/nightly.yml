@@ -1,4 +1,4 @@
-# Runs the checks that need the optimized binary, more architectures or more seeds.
+# Runs the checks that need the optimized binary, other features, more architectures or more seeds.
 name: nightly
 on:
   schedule:
@@ -7,9 +7,28 @@ on:
 permissions:
   contents: read
 jobs:
-  nightly:
+  # .ci/nightly.sh defines the jobs.
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 5
+    outputs:
+      jobs: ${{ steps.list.outputs.jobs }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: |
+          names=$(.ci/run --list-jobs)
+          echo "jobs=$(jq -Rnc '[inputs]' <<<"$names")" >>"$GITHUB_OUTPUT"
+
+  nightly:
+    needs: list
+    name: ${{ matrix.job }}
+    strategy:
+      fail-fast: false
+      matrix:
+        job: ${{ fromJSON(needs.list.outputs.jobs) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     # ci.yml explains the container and the first two steps.
     container:
       image: rust:1.95.0-bookworm
@@ -20,9 +39,9 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/prepare-container
-      - run: .ci/run nightly
+      - run: .ci/run nightly ${{ matrix.job }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: nightly-logs
+          name: nightly-logs-${{ matrix.job }}
           path: target/ci
