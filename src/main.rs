@@ -11,7 +11,12 @@ pub(crate) static SOLDER: Program = Program {
     name: "solder",
     commit: option_env!("SOLDER_COMMIT"),
     settings: &[&Devices, &Services],
-    components: &[&Devices, &Services],
+    components: &[
+        &Devices,
+        &Services,
+        #[cfg(feature = "page")]
+        &solder_web_ui::WebUi,
+    ],
     backup_parts: &[&Devices, &Services],
     commands: &[&Devices, &Services, &Tools],
 };

@@ -1,113 +1,213 @@
-//! The web UI's pages, scripts and styles. Their sources are in `assets`, and the build script
-//! compresses them. The scripts are ES modules, which the browser loads starting from `main.js`.
+//! The extension for the web UI at `/`, which shows boards, devices, services and keys. The HTML,
+//! CSS and JavaScript are in `assets/`.
+//!
+//! ```text
+//!   files      /, /page/style.css, ..     embedded static files, which need no credential
+//!   login      /page/login                exchanges a one-time code or a password for a cookie
+//!   events     /page/events?show=boards   the state and every change, as server-sent events
+//!   tree       /page/keys, /page/find     lists and searches keys, one screen at a time
+//!   key        /page/key, /page/history   reads, edits and deletes one key
+//!   deleted    /page/gone                 deleted keys whose values may still be in the history
+//!   failover   /page/onward, /page/keep   one-time codes for failing over to another board
+//!   devices    /page/device               switches an output, and waits for its board to confirm
+//!              /page/automation           validates an automation before its key is written
+//!              /page/rule                adds, edits, pauses or removes a rule or a limit
+//!   backup     /page/backup               downloads a snapshot
+//!   qr         /page/qr                   encodes a QR code
+//!              /page/v3/..                any RPC, with this browser's permissions
+//! ```
+//!
+//! - This crate uses no resources while no browser has the web UI open.
+//! - Boards, devices and services are encoded from the types of the cluster's status.
+//! - `events` and `failover` renew the login cookie.
+//! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON,
+//!   and the web UI renders it as text, never as HTML.
+//! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF
+//!   token that the web UI receives from `events`.
 
-pub struct StaticFile {
-    path: &'static str,
-    pub content_type: &'static str,
-    /// The contents, compressed with gzip.
-    pub bytes: &'static [u8],
+mod assets;
+mod backup;
+mod deleted;
+#[cfg(feature = "gpio")]
+mod devices;
+mod events;
+mod failover;
+mod files;
+mod key;
+mod login;
+mod qr;
+mod server;
+mod service_feed;
+mod tree;
+
+use solder_base::secret::random_secret;
+use solder_base::types::{Bytes, Error, from_hex, hex};
+use solder_cluster::auth::Need;
+use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
+
+pub use self::server::WebUi;
+use solder_api::auth::{Caller, Needs};
+use solder_api::codec::query::{self, Query};
+use solder_api::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
+use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
+use solder_api::lists::ListKind;
+use solder_api::{Api, Credentials, Extension, ExtensionRoute, calls, overview, strip_segment};
+use solder_base::signal::Boxed;
+
+/// The request header that carries the CSRF token.
+const CSRF_HEADER: &str = "solder-token";
+
+/// A search of the keys or their history, which can take seconds.
+const SEARCH_LIST: ListKind = ListKind::unpaced("search");
+
+/// State shared by all browsers that use this server's web UI.
+pub struct WebUiApi {
+    /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser
+    /// sends their request.
+    csrf_token: String,
+    failover: failover::FailoverCodes,
 }
 
-/// Embeds the file with this name, to be served at `/page/NAME`.
-macro_rules! embed {
-    ($name:literal, $content_type:expr) => {
-        StaticFile {
-            path: concat!("/", $name),
-            content_type: $content_type,
-            bytes: include_bytes!(concat!(env!("OUT_DIR"), "/", $name, ".gz")),
+impl Default for WebUiApi {
+    fn default() -> WebUiApi {
+        WebUiApi { csrf_token: hex(random_secret()), failover: failover::FailoverCodes::default() }
+    }
+}
+
+impl Extension for WebUiApi {
+    fn route(&self, exchange: &Exchange<'_>) -> Option<ExtensionRoute> {
+        let path = requested_path(exchange)?;
+
+        let class = match path {
+            "/device" => RequestClass::Command,
+            "/events" => RequestClass::LongWait,
+            _ => overview::request_class(path),
+        };
+        let credentials =
+            if login::is_public(path) { Credentials::None } else { Credentials::Cookie };
+        Some(ExtensionRoute::new(credentials, class))
+    }
+
+    fn serve<'a>(
+        &'a self,
+        api: &'a Api,
+        caller: &'a Caller,
+        exchange: &'a mut Exchange<'_>,
+    ) -> Boxed<'a, Result<(), Closed>> {
+        let path = requested_path(exchange).expect("the request was claimed").to_owned();
+        Box::pin(async move { handle(api, caller, &path, exchange).await })
+    }
+}
+
+/// Returns what follows `/page`, or `/` if a browser requests that.
+fn requested_path<'x>(exchange: &'x Exchange<'_>) -> Option<&'x str> {
+    if files::is_requested(exchange) { Some("/") } else { strip_segment(exchange.path(), "/page") }
+}
+
+/// Handles a request. `path` is what follows `/page`, or `/`.
+async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    if let Some(file) = crate::assets::find(path) {
+        return files::send(file, exchange).await;
+    }
+    if let Err(error) = overview::check_origin(exchange) {
+        return text::send_if_error(api, Err(error.into()), exchange).await;
+    }
+
+    let result = match exchange.method() {
+        "GET" => handle_get(api, caller, path, exchange).await,
+        // A browser has no CSRF token before it logs in, and `/keep` comes from another board.
+        "POST" if path == "/login" => login::login(api, exchange).await,
+        "POST" if path == "/keep" => failover::issue_code(api, caller, exchange).await,
+        "POST" if !has_csrf_token(api, exchange) => {
+            Err(forbidden("the CSRF token is missing or out of date. Reload the web UI").into())
         }
+        "POST" => match calls::find(path) {
+            Some(call) => return api.serve_call(call, caller, exchange).await,
+            None => handle_post(api, caller, path, exchange).await,
+        },
+        _ => return text::method_not_allowed(exchange, "GET, POST").await,
     };
+    text::send_if_error(api, result, exchange).await
 }
 
-const CSS: &str = "text/css; charset=utf-8";
-const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
-
-static FILES: &[StaticFile] = &[
-    StaticFile { path: "/", ..embed!("index.html", "text/html; charset=utf-8") },
-    embed!("style.css", CSS),
-    embed!("dark.css", CSS),
-    embed!("icon.svg", "image/svg+xml"),
-    embed!("app.webmanifest", "application/manifest+json"),
-    embed!("access.js", JAVASCRIPT),
-    embed!("automations.js", JAVASCRIPT),
-    embed!("boards.js", JAVASCRIPT),
-    embed!("classes.js", JAVASCRIPT),
-    embed!("combine.js", JAVASCRIPT),
-    embed!("conditions.js", JAVASCRIPT),
-    embed!("device.js", JAVASCRIPT),
-    embed!("dom.js", JAVASCRIPT),
-    embed!("failover.js", JAVASCRIPT),
-    embed!("format.js", JAVASCRIPT),
-    embed!("forms.js", JAVASCRIPT),
-    embed!("gate-editor.js", JAVASCRIPT),
-    embed!("gates.js", JAVASCRIPT),
-    embed!("history.js", JAVASCRIPT),
-    embed!("home.js", JAVASCRIPT),
-    embed!("key.js", JAVASCRIPT),
-    embed!("keys.js", JAVASCRIPT),
-    embed!("main.js", JAVASCRIPT),
-    embed!("number.js", JAVASCRIPT),
-    embed!("output.js", JAVASCRIPT),
-    embed!("plot.js", JAVASCRIPT),
-    embed!("priorities.js", JAVASCRIPT),
-    embed!("problems.js", JAVASCRIPT),
-    embed!("readings.js", JAVASCRIPT),
-    embed!("rule-editor.js", JAVASCRIPT),
-    embed!("rules.js", JAVASCRIPT),
-    embed!("search.js", JAVASCRIPT),
-    embed!("server.js", JAVASCRIPT),
-    embed!("services.js", JAVASCRIPT),
-    embed!("state.js", JAVASCRIPT),
-];
-
-/// Returns the file at a path below `/page`, such as `/main.js`.
-pub fn find(path: &str) -> Option<&'static StaticFile> {
-    FILES.iter().find(|file| file.path == path)
+async fn handle_get(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match path {
+        "/events" => Box::pin(events::stream(api, caller, exchange)).await,
+        // A learner rejects clients, unless the cluster chooses its voters automatically.
+        "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.rejects_clients() => {
+            Err(Error::IsLearner.into())
+        }
+        "/keys" => tree::list(api, caller, exchange).await,
+        "/find" => tree::search(api, caller, exchange).await,
+        "/key" => key::get(api, caller, exchange).await,
+        "/history" => key::history(api, caller, exchange).await,
+        "/onward" => Box::pin(failover::list(api, caller, exchange)).await,
+        "/gone" => deleted::list(api, caller, exchange).await,
+        "/backup" => Box::pin(backup::download(api, caller, exchange)).await,
+        _ => overview::handle_get(api, caller, path, exchange).await,
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-    use std::{fs, io};
-
-    use flate2::read::GzDecoder;
-
-    use super::*;
-
-    fn decompress(file: &StaticFile) -> String {
-        io::read_to_string(GzDecoder::new(file.bytes)).expect("compressed text")
+async fn handle_post(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match path {
+        "/change" => key::change(api, caller, exchange).await,
+        "/delete" => key::delete(api, caller, exchange).await,
+        "/qr" => qr::encode(exchange).await,
+        #[cfg(feature = "gpio")]
+        "/device" => devices::post_command(api, caller, exchange).await,
+        #[cfg(feature = "gpio")]
+        "/automation" => devices::check_automation(api, caller, exchange).await,
+        #[cfg(feature = "gpio")]
+        "/rule" => Box::pin(devices::post_edit(api, caller, exchange)).await,
+        _ => Ok(text::not_found(exchange).await?),
     }
+}
 
-    #[test]
-    fn every_source_file_is_embedded_unchanged() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("assets");
-        for entry in fs::read_dir(&dir).expect("readable") {
-            let name = entry.expect("readable").file_name().into_string().expect("UTF-8");
-            let source = fs::read_to_string(dir.join(&name)).expect("text");
+fn forbidden(reason: &'static str) -> ApiError {
+    ApiError::new(Code::PermissionDenied, reason)
+}
 
-            let path = if name == "index.html" { "/".to_owned() } else { format!("/{name}") };
-            let file = find(&path).unwrap_or_else(|| panic!("add {name} to FILES"));
-            assert_eq!(decompress(file), source, "{name}");
-        }
+fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
+    exchange.header(CSRF_HEADER) == Some(api.extension::<WebUiApi>().csrf_token.as_bytes())
+}
+
+fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {
+    let mut key = Vec::with_capacity(digits.len() / 2);
+    for pair in digits.as_bytes().chunks(2) {
+        let Some([byte]) = str::from_utf8(pair).ok().and_then(from_hex::<1>) else {
+            return Err(bad_request("the key must be in hexadecimal"));
+        };
+        key.push(byte);
     }
+    Ok(Bytes::from(key))
+}
 
-    #[test]
-    fn files_use_no_other_server_and_never_interpret_text() {
-        let forbidden = [
-            "http://",
-            "https://",
-            "innerHTML",
-            "outerHTML",
-            "insertAdjacentHTML",
-            "document.write",
-            "eval(",
-        ];
+/// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
+fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
+    decode_hex_key(query.first(name).unwrap_or_default())
+}
 
-        for file in FILES {
-            let text = decompress(file).replace("http://www.w3.org/2000/svg", "");
-            for word in forbidden {
-                assert!(!text.contains(word), "{} contains {word}", file.path);
-            }
-        }
-    }
+/// Returns the folder to show for the parameter `below`, and the prefixes in it that the client may
+/// read. If there is only one such prefix, it is shown instead of the requested folder.
+async fn open_folder(api: &Api, caller: &Caller, query: &Query) -> ApiResult<(Bytes, Vec<Bytes>)> {
+    let requested = key_param(query, "below")?;
+    let readable = api.readable_under(caller, &requested).await?;
+
+    let folder = if let [only] = &readable[..] { only.clone() } else { requested };
+    Ok((folder, readable))
 }

@@ -1,11 +1,12 @@
-//! The client API of running servers: compatibility with etcd, the OpenAPI description, watches
-//! below `/kv/`, TLS and tokens, and behaviour under overload. `handlers` is a separate test
-//! program.
+//! The client API: its handlers, compatibility with etcd, the OpenAPI description, the status,
+//! watches below `/kv/`, TLS and tokens, and behaviour under overload.
 
 mod conformance;
 mod differential;
+mod handlers;
 mod key_watch;
 mod openapi;
 mod overload;
 pub(crate) mod rust_client;
 mod security;
+mod status;

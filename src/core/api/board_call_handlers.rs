@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::board_calls::{BoardCall, RemoteError, unsupported};
 use super::codec::ApiResult;
 use super::monitoring::metrics;
-use super::{Api, calls, devices, overview};
+use super::{Api, calls, overview};
 
 /// Serves the other boards' requests for as long as `api` exists.
 pub fn serve_board_calls(api: &Rc<Api>) {
@@ -28,16 +28,16 @@ async fn respond(api: &Api, body: &str) -> String {
 async fn handle(api: &Api, body: &str) -> ApiResult<Value> {
     match serde_json::from_str(body) {
         Ok(BoardCall::OwnStatus) => Ok(json!(overview::boards::own_report(api))),
-        Ok(BoardCall::DeviceHistory { name, hours }) => {
-            devices::own_history(api, &name, hours).await
-        }
         Ok(BoardCall::Maintenance(request)) => {
             calls::serve_relayed(api, &request, metrics::performance_samples).await
         }
         Ok(BoardCall::AnonymousClients) => {
             Ok(json!(overview::anonymous_clients::on_this_board(api).await))
         }
-        // A newer version has sent the request.
-        Err(_) => Err(unsupported()),
+        Err(_) => match api.extensions.iter().find_map(|it| it.serve_board_call(api, body)) {
+            Some(response) => response.await,
+            // A newer version has sent the request.
+            None => Err(unsupported()),
+        },
     }
 }

@@ -1,8 +1,9 @@
 //! The requests that one board's API server sends to another over the peer connections. Unlike
 //! requests to a client URL, they need no access token and no public listener.
 //!
-//! A request is a `BoardCall` in JSON, and its response is a `Result<Value, RemoteError>`. Boards of
-//! different versions exchange them, so names and fields must not change.
+//! A request is a `BoardCall` or an extension's own enum in JSON, and its response is a
+//! `Result<Value, RemoteError>`. Boards of different versions exchange them, so names and fields
+//! must not change.
 
 use std::time::Duration;
 
@@ -30,8 +31,6 @@ const RELAYED_CODES: [Code; 7] = [
 pub(super) enum BoardCall {
     /// What `/page/board` returns.
     OwnStatus,
-    /// What `/page/past` returns for one of the board's own devices.
-    DeviceHistory { name: String, hours: u32 },
     /// A `RelayRequest` as JSON text. The response is a `RelayResponse`.
     Maintenance(String),
     /// The board's `AnonymousClients`.
@@ -41,7 +40,7 @@ pub(super) enum BoardCall {
 /// An `ApiError` of another board.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct RemoteError {
+pub struct RemoteError {
     code: i32,
     message: String,
 }
@@ -54,7 +53,7 @@ impl From<ApiError> for RemoteError {
 
 /// Why a request to another board has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CallFailure {
+pub enum CallFailure {
     #[error(transparent)]
     Undelivered(#[from] BoardCallError),
     #[error(transparent)]
@@ -83,7 +82,7 @@ impl From<CallFailure> for ApiError {
 pub(super) async fn send(
     member: &Member,
     target: NodeId,
-    call: &BoardCall,
+    call: &impl Serialize,
     timeout: Duration,
 ) -> Result<Value, CallFailure> {
     let body = serde_json::to_string(call).expect("a request has only text and numbers");

@@ -1,195 +1,204 @@
-//! The permissions for keys with a special meaning. The authorization code treats all keys alike,
-//! and calls this module. `key_writes` applies these rules to every write.
+//! Lets an extension give the keys under one prefix a meaning. The authorization code and
+//! `key_writes` treat all other keys alike, and run none of the extension's code for them.
 //!
-//! Only the keys under `devices/` have such rules. The rules also apply in builds without the
-//! `gpio` feature, because other boards of the cluster may have devices.
-//!
-//! Clients control a device through these keys, which `KeyPart` names:
-//!
-//! - `set` holds a command for an output or a virtual number, and `press` the position of a
-//!   simulated button.
-//! - Rules, wires and schedules are the automations that switch an output. Their inputs and `while`
-//!   conditions make them depend on other devices.
-//! - `combine` selects how an output merges its automations.
-//! - `limit` keeps an output off, even against commands. Limited clients may not change it.
-//!
-//! A limited client is an access token that may not write all keys, or a user without the root
-//! role. The quota reserve is the last tenth of the store's quota, which limited access tokens may
-//! not fill.
+//! A *limited client* is an access token that may not write all keys, or a user without the root
+//! role.
 
-use solder_base::types::{self, AuthError, Bytes, KeyRange, Revision, TxnOp, TxnRequest};
+use std::rc::Rc;
+
+use futures_lite::future::ready;
+use solder_base::signal::Boxed;
+use solder_base::types::{Bytes, Command, Error, KeyRange, PutRequest, TxnOp, TxnRequest};
 use solder_client::rpc::WireEnds;
-use solder_cluster::auth::Need;
-use solder_device_logic::{
-    Command, DEVICES, DeviceName, KeyPart, client_of_token, inputs_of, protected_from_delete,
-    protected_from_write,
-};
+use solder_cluster::auth::{Need, Rights};
+use solder_cluster::member::Applied;
+use solder_http::Exchange;
 
-use super::Api;
-use super::auth::{Caller, Needs, describe_range};
-use super::codec::{ApiError, ApiResult};
-pub(super) use super::devices::check_switchable;
+use crate::auth::{Caller, Needs};
+use crate::codec::{ApiResult, HandlerResult};
+use crate::{Api, CheckedWrite};
 
-/// The maximum length of a device command or a `combine` mode.
-pub(super) const COMMAND_BYTES_MAX: usize = 256;
+/// The rules for the keys under [`KeyRules::prefix`].
+pub trait KeyRules {
+    fn prefix(&self) -> &'static str;
 
-/// The maximum length of a rule, a wire or a schedule, which can list many conditions and times.
-const AUTOMATION_BYTES_MAX: usize = 1024;
+    /// Returns what a put of one of the keys needs. The first need is for the key itself.
+    fn put_needs(&self, key: &[u8], _value: &[u8]) -> Needs {
+        Needs::put(key)
+    }
 
-/// Returns what a command needs for the keys that it changes.
-pub(super) fn command_needs(command: &types::Command) -> Needs {
-    match command {
-        types::Command::Put(put) => put_needs(&put.key, &put.value),
-        types::Command::DeleteRange(delete) => Needs::of(Need::Delete(delete.range.clone())),
-        types::Command::Txn(txn) => txn_needs(txn),
-        _ => Needs::manage(),
+    /// Returns the key that a limited client must be allowed to write, in order to use a lease that
+    /// holds `key`.
+    fn governing_key(&self, key: Bytes) -> Bytes {
+        key
+    }
+
+    /// Tells whether `check_reserved` rejects every write to this key.
+    fn is_reserved(&self, key: &KeyRange) -> bool;
+
+    /// Fails if `need` changes keys that no limited client may change, whatever its permissions
+    /// are. `client` names the client for the message.
+    fn check_reserved<'a>(
+        &self,
+        api: &'a Api,
+        client: &'a str,
+        need: &'a Need,
+    ) -> Boxed<'a, ApiResult>;
+
+    /// Fails if a token with the right to switch devices may not have these needs. When such a
+    /// token is created, there are no needs.
+    fn check_switching<'a>(
+        &self,
+        api: &'a Api,
+        token: &'a str,
+        rights: &'a Rights,
+        needs: &'a [Need],
+    ) -> Boxed<'a, ApiResult>;
+
+    /// Checks and proposes an authorized write that puts one of the keys.
+    fn write<'a>(
+        &'a self,
+        api: &'a Api,
+        caller: &'a Caller,
+        write: CheckedWrite,
+    ) -> Boxed<'a, ApiResult<Applied>>;
+
+    /// May execute an authorized put to `/kv` instead of storing it, because this board is cut off.
+    /// Returns whether it has.
+    fn execute_if_cut_off<'a>(
+        &self,
+        _: &'a Api,
+        _: &'a Caller,
+        _: &'a PutRequest,
+        _: &'a Exchange<'_>,
+    ) -> Boxed<'a, HandlerResult<bool>> {
+        Box::pin(ready(Ok(false)))
+    }
+
+    /// Withdraws what access tokens that are no longer valid have left waiting.
+    fn withdraw_revoked<'a>(&self, _: &'a Api) -> Boxed<'a, Result<(), Error>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// Lists the keys in `range` that keep acting after the token that wrote them is revoked.
+    fn automations_in<'a>(
+        &self,
+        api: &'a Api,
+        range: KeyRange,
+    ) -> Boxed<'a, ApiResult<Vec<(Bytes, WireEnds)>>>;
+}
+
+/// Selects the requests to which the program's [`KeyRules`] apply.
+#[derive(Default)]
+pub(crate) struct GuardedKeys {
+    prefix: &'static [u8],
+    rules: Option<Rc<dyn KeyRules>>,
+}
+
+impl GuardedKeys {
+    pub(crate) fn new(rules: Rc<dyn KeyRules>) -> GuardedKeys {
+        GuardedKeys { prefix: rules.prefix().as_bytes(), rules: Some(rules) }
+    }
+
+    pub(crate) fn rules(&self) -> Option<&dyn KeyRules> {
+        self.rules.as_deref()
+    }
+
+    pub(crate) fn rules_for_key(&self, key: &[u8]) -> Option<&dyn KeyRules> {
+        self.rules().filter(|_| key.starts_with(self.prefix))
+    }
+
+    /// Returns the rules and their part of `range`, if it has one.
+    pub(crate) fn rules_for_range(&self, range: &KeyRange) -> Option<(&dyn KeyRules, KeyRange)> {
+        Some((self.rules()?, KeyRange::prefix(self.prefix).intersection(range)?))
+    }
+
+    /// Returns the rules if the command puts one of their keys, at any depth of a transaction.
+    pub(crate) fn rules_for_write(&self, command: &Command) -> Option<&dyn KeyRules> {
+        match command {
+            Command::Put(put) => self.rules_for_key(&put.key),
+            Command::Txn(txn) => self.rules_for_txn(txn),
+            _ => None,
+        }
+    }
+
+    fn rules_for_txn(&self, txn: &TxnRequest) -> Option<&dyn KeyRules> {
+        txn.success.iter().chain(&txn.failure).find_map(|op| match op {
+            TxnOp::Put(put) => self.rules_for_key(&put.key),
+            TxnOp::Txn(nested) => self.rules_for_txn(nested),
+            TxnOp::Range(_) | TxnOp::DeleteRange(_) => None,
+        })
+    }
+
+    pub(crate) fn put_needs(&self, key: &[u8], value: &[u8]) -> Needs {
+        match self.rules_for_key(key) {
+            Some(rules) => rules.put_needs(key, value),
+            None => Needs::put(key),
+        }
+    }
+
+    /// Returns the permission for the key itself, which can be checked before the value is known.
+    pub(crate) fn write_need(&self, key: &[u8]) -> Need {
+        self.put_needs(key, b"").needs.swap_remove(0)
+    }
+
+    /// Returns what a command needs for the keys that it changes.
+    pub(crate) fn command_needs(&self, command: &Command) -> Needs {
+        match command {
+            Command::Put(put) => self.put_needs(&put.key, &put.value),
+            Command::DeleteRange(delete) => Needs::of(Need::Delete(delete.range.clone())),
+            Command::Txn(txn) => self.txn_needs(txn),
+            _ => Needs::manage(),
+        }
+    }
+
+    fn txn_needs(&self, txn: &TxnRequest) -> Needs {
+        let mut needs = Needs::of(Need::Authenticated);
+        for op in txn.success.iter().chain(&txn.failure) {
+            needs = match op {
+                TxnOp::Put(put) => needs.merge(self.put_needs(&put.key, &put.value)),
+                TxnOp::DeleteRange(delete) => needs.and(Need::Delete(delete.range.clone())),
+                TxnOp::Txn(nested) => needs.merge(self.txn_needs(nested)),
+                TxnOp::Range(_) => needs,
+            };
+        }
+        needs
     }
 }
 
-fn txn_needs(txn: &TxnRequest) -> Needs {
-    let mut needs = Needs::of(Need::Authenticated);
-    for op in txn.success.iter().chain(&txn.failure) {
-        needs = match op {
-            TxnOp::Put(put) => needs.merge(put_needs(&put.key, &put.value)),
-            TxnOp::DeleteRange(delete) => needs.and(Need::Delete(delete.range.clone())),
-            TxnOp::Txn(nested) => needs.merge(txn_needs(nested)),
-            TxnOp::Range(_) => needs,
-        };
-    }
-    needs
-}
-
-/// Returns what a put needs. Only device commands may use the quota reserve.
-pub(super) fn put_needs(key: &[u8], value: &[u8]) -> Needs {
-    let part = DeviceName::from_key(key).map(|(_, part)| part);
-    let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
-    let bytes_max = match &part {
-        Some(part) if part.is_automation() => AUTOMATION_BYTES_MAX,
-        Some(KeyPart::Set | KeyPart::Press | KeyPart::Combine) => COMMAND_BYTES_MAX,
-        _ => usize::MAX,
-    };
-
-    // A wire's input and a condition's device reveal their states through the output.
-    let inputs = match &part {
-        Some(part) if part.is_automation() => inputs_of(part, &String::from_utf8_lossy(value)),
-        _ => Vec::new(),
-    };
-    let mut needs = vec![write_need(key, value)];
-    needs.extend(inputs.iter().map(read_state));
-
-    Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
-}
-
-/// Returns the permission for the key itself. Making a line an input is more than switching it.
-pub(super) fn write_need(key: &[u8], value: &[u8]) -> Need {
-    let is_switch = matches!(DeviceName::from_key(key), Some((_, KeyPart::Set)))
-        && !matches!(Command::parse(&String::from_utf8_lossy(value)), Ok(Command::Input(_)));
-
-    let range = KeyRange::single(key);
-    if is_switch { Need::Switch(range) } else { Need::Write(range) }
-}
-
-fn read_state(device: &DeviceName) -> Need {
-    Need::Read(KeyRange::single(device.key(&KeyPart::State)))
-}
-
-/// Explains to the access token `name` why its value is too long. Boards keep these values in
-/// memory.
-pub(super) fn explain_oversized(name: &str) -> String {
-    format!(
-        "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
-         {AUTOMATION_BYTES_MAX} bytes to a rule, a schedule or a wire"
-    )
-}
-
-fn is_limit_key(key: &[u8]) -> bool {
-    matches!(DeviceName::from_key(key), Some((_, KeyPart::Limit)))
-}
-
-/// Rejects writes to the reserved keys: limits, and the keys in which boards report on their
-/// devices. A limited client may never write those keys, whatever its other permissions are.
-pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
-    for need in needs {
-        let Some(reserved) = reserved_keys(api, need).await? else { continue };
-
-        let reason = if is_limit_key(&reserved.key) {
-            format!(
-                "changing a limit needs unrestricted access, which {client} does not have. Use \
-                 an unrestricted access token, or a user with the root role"
-            )
-        } else {
-            format!(
-                "{client} may change a device only through its keys `combine`, `set`, `press`, \
-                 `label`, `rule/..`, `schedule` and `wire/..`. Only boards may write {}",
-                describe_range(&reserved)
-            )
-        };
-        return Err(ApiError::from(AuthError::Denied).because(reason));
-    }
-    Ok(())
-}
-
-/// Returns whether `need` writes a reserved key, which `check_reserved` rejects.
-pub(super) fn writes_reserved(need: &Need) -> bool {
-    matches!(need, Need::Write(range) if protected_from_write(range).is_some())
-}
-
-/// Returns the reserved keys that `need` would change.
-async fn reserved_keys(api: &Api, need: &Need) -> ApiResult<Option<KeyRange>> {
-    match need {
-        Need::Write(range) => Ok(protected_from_write(range)),
-        Need::Delete(range) => {
-            let Some(reserved) = protected_from_delete(range) else { return Ok(None) };
-
-            // A range delete is allowed if the reserved part of the range holds no key.
-            if !reserved.is_single() && !api.member.has_key_in(reserved.clone()).await? {
-                return Ok(None);
+impl Api {
+    /// Rejects a limited client's changes to reserved keys.
+    pub(crate) async fn check_reserved(&self, client: &str, needs: &[Need]) -> ApiResult {
+        for need in needs {
+            if let Need::Write(range) | Need::Delete(range) = need
+                && let Some((rules, _)) = self.guarded_keys.rules_for_range(range)
+            {
+                rules.check_reserved(self, client, need).await?;
             }
-            Ok(Some(reserved))
         }
-        _ => Ok(None),
+        Ok(())
     }
-}
 
-/// Returns the key that a client must be allowed to write in order to use a lease that holds `key`.
-/// `key_writes` attaches a device's `asked` key to the lease of the client's own command.
-pub(super) fn governing_key(key: Bytes) -> Bytes {
-    match DeviceName::from_key(&key) {
-        Some((device, KeyPart::Asked)) => device.key(&KeyPart::Set),
-        _ => key,
-    }
-}
-
-/// Returns the client's display name. `anonymous` is the name for a client without a credential.
-pub(super) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String {
-    match caller {
-        Caller::Trusted | Caller::Unauthenticated(_) => {
-            format!("{anonymous} on {}", api.member.name())
-        }
-        Caller::Access(grant) => client_of_token(grant.credential.token_name()),
-        Caller::User(user) => format!("user {}", user.login.user),
-    }
-}
-
-/// Returns the automations whose keys start with `prefix`, each with its key.
-pub(super) async fn automations_under(
-    api: &Api,
-    prefix: &[u8],
-) -> ApiResult<Vec<(Bytes, WireEnds)>> {
-    let device_keys = KeyRange::prefix(DEVICES.as_bytes());
-    let Some(range) = KeyRange::prefix(prefix).intersection(&device_keys) else {
-        return Ok(Vec::new());
-    };
-    let is_automation =
-        |key: &[u8]| DeviceName::from_key(key).is_some_and(|(_, part)| part.is_automation());
-    let (rows, _) = api.member.read_matching(range, Revision(0), is_automation).await?;
-
-    let mut automations = Vec::new();
-    for row in &rows {
-        if let Some((output, part)) = DeviceName::from_key(&row.key) {
-            let ends = WireEnds { input: part.automation_id(), output: output.to_string() };
-            automations.push((output.key(&part), ends));
+    /// Applies the further limits of a token for switching devices.
+    pub(crate) async fn check_switching(
+        &self,
+        token: &str,
+        rights: &Rights,
+        needs: &[Need],
+    ) -> ApiResult {
+        match self.guarded_keys.rules() {
+            Some(rules) if rights.switches_devices() => {
+                rules.check_switching(self, token, rights, needs).await
+            }
+            _ => Ok(()),
         }
     }
-    Ok(automations)
+
+    /// See [`KeyRules::withdraw_revoked`].
+    pub(crate) async fn withdraw_revoked(&self) -> Result<(), Error> {
+        match self.guarded_keys.rules() {
+            Some(rules) => rules.withdraw_revoked(self).await,
+            None => Ok(()),
+        }
+    }
 }

@@ -1,17 +1,15 @@
-//! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery, monitoring
-//! and the web UI.
+//! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery and
+//! monitoring.
 //!
 //! ```text
 //!   http --Exchange--> routes --> auth: authenticates the client and authorizes the request
 //!                        |
-//!                        +-- calls        etcd's RPCs under /v3/, and Solder's extensions
-//!                        +-- rest         for curl: raw values, services, this board's settings
-//!                        +-- consul       Consul's discovery API under /v1/
-//!                        +-- devices      /devices, and the device parts of the other endpoints
+//!                        +-- calls        etcd's RPCs under /v3/, and Solder's additions
+//!                        +-- rest         for curl: raw values
 //!                        +-- discovery    /new, /<token>/...
 //!                        +-- monitoring   version, health, metrics
-//!                        +-- web_ui       the web UI at /
-//!                        +-- overview     the health of boards, devices and services
+//!                        +-- overview     the health of the cluster
+//!                        +-- extension    the routes of devices, services and the web UI
 //!
 //!   http --Stream--> grpc --> auth, calls: the same RPCs for gRPC clients
 //!
@@ -20,10 +18,10 @@
 //!   board_calls: requests to the other boards over the peer connections
 //!   board_call_handlers: serves those requests
 //!   peers: polls the other boards, and sends requests to their client URLs
-//!   lists: bounds the memory of the responses that list services or devices
+//!   lists: bounds the memory of the responses that grow with the cluster
 //!   pacer: keeps expensive requests from delaying the others
 //!   request_class: which requests an overloaded server still serves
-//!   key_rules, key_writes: the permissions and the hook for keys with a special meaning
+//!   key_rules, key_writes: applies an extension's rules for its keys to every write
 //!   revoked_commands: withdraws the waiting commands of access tokens that have ended
 //! ```
 //!
@@ -37,44 +35,29 @@
 //!
 //! Sockets, JSON parsing, files and the storage logic are in other crates.
 
-// Builds without some features leave shared helpers unused. The full build still reports unused
-// code.
-#![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
-
-mod auth;
+pub mod auth;
 mod board_call_handlers;
 mod board_calls;
-mod calls;
-mod codec;
-mod command_author;
-mod consul;
-#[cfg(feature = "gpio")]
-mod devices;
+pub mod calls;
+pub mod codec;
 pub mod discovery;
+mod extension;
 mod frontend;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod key_rules;
 mod key_writes;
-mod lists;
+pub mod lists;
 mod monitoring;
-// The two stubs are always compiled, so that every build checks them.
-#[allow(dead_code)]
-mod no_devices;
-#[allow(dead_code)]
-mod no_web_ui;
-mod overview;
+pub mod overview;
 mod pacer;
-mod peers;
+pub mod peers;
 mod request_class;
 mod rest;
 mod revoked_commands;
 mod routes;
-mod rule_limit;
 pub mod status;
 mod trace;
-#[cfg(feature = "page")]
-mod web_ui;
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -83,35 +66,33 @@ use std::time::Duration;
 
 use futures_lite::future;
 use solder_base::logging::RateLimit;
-use solder_base::signal::Signal;
 use solder_base::types::{Error, KeyRange, LeaseId, RangeRequest, Revision, limits};
 use solder_client::rpc;
 use solder_cluster::member::{self, Member};
 use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
-use solder_service_runtime::{Catalog, ServicesHandle};
 
 use self::auth::{Caller, PasswordChecker, reject_access_token, send_unauthorized};
 pub use self::board_call_handlers::serve_board_calls;
 pub use self::calls::watches_max;
 use self::calls::{CallCounters, HashCache, RenewalBudget, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls};
-use self::codec::{ApiError, ApiResult, Code, SharedTimer, query, send_error, text};
+use self::codec::{ApiError, ApiResult, Code, SharedTimer, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;
+pub use self::extension::Extension;
 pub use self::frontend::Frontend;
+use self::key_rules::GuardedKeys;
+pub use self::key_rules::KeyRules;
+pub use self::key_writes::CheckedWrite;
 use self::key_writes::ClientMember;
 pub use self::monitoring::{WaitingHandler, WearOptions, WriteSample, watch_wear};
-#[cfg(not(feature = "gpio"))]
-use self::no_devices as devices;
-#[cfg(not(feature = "page"))]
-use self::no_web_ui as web_ui;
 pub use self::overview::anonymous_clients::AnonymousClients;
 use self::overview::anonymous_clients::AnonymousMachines;
 pub use self::overview::{poll_after_scrapes, send_alerts};
 use self::pacer::Pacer;
 pub use self::revoked_commands::watch_revocations;
 use self::routes::Route;
-pub use self::routes::paths;
+pub use self::routes::{Credentials, ExtensionRoute, paths, strip_segment};
 
 /// The etcd version whose API Solder implements.
 pub const SERVER_VERSION: &str = "3.5.30";
@@ -188,7 +169,7 @@ impl Options {
 pub struct Api {
     /// The handle to the local cluster member. Writes through it are rejected if the client has
     /// lost its permission by the time they are applied.
-    member: ClientMember,
+    pub member: ClientMember,
     /// The client's address.
     client_ip: IpAddr,
     /// The request is essential and comes from this board, so its password is checked first.
@@ -199,7 +180,7 @@ pub struct Api {
 
 /// What all requests share.
 pub struct ApiState {
-    options: Options,
+    pub options: Options,
     counters: CallCounters,
     probe_counters: monitoring::ProbeCounters,
     /// For the timeouts that clients send with their requests.
@@ -214,19 +195,12 @@ pub struct ApiState {
     token_limiter: TokenRateLimiter,
     waiters: WaiterLimit,
     watch_limit: WatchLimit,
-    rule_limit: rule_limit::RuleLimit,
     auth_log_limit: RefCell<RateLimit>,
     passwords: PasswordChecker,
     anonymous_machines: AnonymousMachines,
-    services: Option<ServicesHandle>,
-    catalog: Rc<Catalog>,
-    consul: solder_service_runtime::consul::Cache,
-    /// Raised after each request to Consul's API.
-    pub consul_served: Rc<Signal>,
-    devices: Option<devices::View>,
-    overview: overview::OverviewState,
-    #[cfg(feature = "page")]
-    web_ui: web_ui::WebUiState,
+    extensions: Vec<Box<dyn Extension>>,
+    guarded_keys: GuardedKeys,
+    pub overview: overview::OverviewState,
     wear: monitoring::WearMeter,
 }
 
@@ -264,7 +238,11 @@ impl Handler for Api {
 }
 
 impl Api {
-    pub fn new(member: Member, options: Options) -> Api {
+    pub fn new(member: Member, options: Options, extensions: Vec<Box<dyn Extension>>) -> Api {
+        let mut key_rules = extensions.iter().filter_map(|extension| extension.key_rules());
+        let guarded_keys = key_rules.next().map(GuardedKeys::new).unwrap_or_default();
+        assert!(key_rules.next().is_none(), "only one extension may have rules for its keys");
+
         let shared = ApiState {
             passwords: PasswordChecker::new(options.auth.clone()),
             wear: monitoring::WearMeter::new(options.wear, &member.maintenance().data_dir()),
@@ -280,17 +258,11 @@ impl Api {
             renewals: RenewalBudget::default(),
             token_limiter: TokenRateLimiter::default(),
             waiters: WaiterLimit::default(),
-            rule_limit: rule_limit::RuleLimit::new(),
             auth_log_limit: RefCell::default(),
             anonymous_machines: AnonymousMachines::default(),
-            services: None,
-            catalog: Rc::new(Catalog::new(member::Cluster::new(&member))),
-            consul: solder_service_runtime::consul::Cache::default(),
-            consul_served: Rc::default(),
-            devices: None,
+            extensions,
+            guarded_keys,
             overview: overview::OverviewState::default(),
-            #[cfg(feature = "page")]
-            web_ui: web_ui::WebUiState::new(),
         };
 
         Api {
@@ -299,23 +271,6 @@ impl Api {
             is_urgent: false,
             shared: Rc::new(shared),
         }
-    }
-
-    /// Lets clients add services to this board.
-    pub fn with_services(self, services: ServicesHandle) -> Api {
-        self.configure(|shared| shared.services = Some(services))
-    }
-
-    /// Returns this board's service catalog. The caller must run `Catalog::follow`.
-    pub fn catalog(&self) -> Rc<Catalog> {
-        self.catalog.clone()
-    }
-
-    /// Changes the shared state. This is possible only before the first request.
-    fn configure(mut self, change: impl FnOnce(&mut ApiState)) -> Api {
-        let shared = Rc::get_mut(&mut self.shared).expect("no request is served yet");
-        change(shared);
-        self
     }
 
     /// Runs the handler of `route`. The futures are boxed, so that an idle connection does not
@@ -339,18 +294,9 @@ impl Api {
             Route::Discovery(path) => {
                 Box::pin(discovery::handle(self, caller, path, exchange)).await
             }
-            Route::Consul { path, .. } => {
-                Box::pin(consul::handle(self, caller, &path, exchange)).await
-            }
-            Route::Catalog(path) => {
-                Box::pin(rest::catalog::handle(self, caller, &path, exchange)).await
-            }
-            Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
-            Route::SelfInfo(path) => {
-                Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await
-            }
-            Route::WebUi(path) | Route::PublicWebUi(path) => {
-                Box::pin(web_ui::handle(self, caller, &path, exchange)).await
+            Route::Page(path) => Box::pin(overview::handle(self, caller, &path, exchange)).await,
+            Route::Extension(index, _) => {
+                self.extensions[index].serve(self, caller, exchange).await
             }
             Route::Metrics => Box::pin(self.serve_metrics(caller, exchange)).await,
             Route::OpenApi => Box::pin(rest::openapi::send(exchange)).await,
@@ -369,7 +315,7 @@ impl Api {
         let page = Box::pin(monitoring::metrics::build(self, caller, cluster_metrics, exchange));
 
         let build = async { Ok(page.await) };
-        let shared = self.share_list(lists::ListKind::Catalog, caller, exchange, build).await;
+        let shared = self.share_list(lists::ListKind::CATALOG, caller, exchange, build).await;
         match shared {
             Ok(list) => list.send(exchange).await,
             Err(error) => send_error(exchange, &error).await,
@@ -433,8 +379,7 @@ impl Api {
         }
     }
 
-    /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for
-    /// it. A standalone discovery server has no web UI, and serves only discovery, health and
+    /// Finds a request's route. A standalone discovery server serves only discovery, health and
     /// metrics.
     fn route(&self, exchange: &Exchange<'_>) -> Route {
         let route = routes::find(exchange.path());
@@ -443,13 +388,20 @@ impl Api {
         }
 
         match route {
-            Route::NotFound if web_ui::is_requested(exchange) => Route::PublicWebUi("/".to_owned()),
-            Route::Consul { path, .. } => {
-                let query = query::parse_lenient(exchange.query());
-                Route::Consul { path, token: query.first("token").map(str::to_owned) }
-            }
+            Route::NotFound | Route::Page(_) => self.extension_route(exchange).unwrap_or(route),
+            Route::Redirect(_) => match self.extension_route(exchange) {
+                Some(route @ Route::Extension(_, ExtensionRoute { is_verbatim: true, .. })) => {
+                    route
+                }
+                _ => route,
+            },
             route => route,
         }
+    }
+
+    fn extension_route(&self, exchange: &Exchange<'_>) -> Option<Route> {
+        let mut extensions = self.extensions.iter().enumerate();
+        extensions.find_map(|(index, it)| Some(Route::Extension(index, it.route(exchange)?)))
     }
 
     fn header(&self) -> rpc::ResponseHeader {
@@ -462,7 +414,7 @@ impl Api {
 
     /// Adds an explanation to an error if the cause is known: this member has no leader, the
     /// cluster is not founded yet, voters are missing, or a disk is full.
-    fn explain(&self, error: ApiError) -> ApiError {
+    pub fn explain(&self, error: ApiError) -> ApiError {
         let explanation = error.explanation.clone().or_else(|| self.find_cause(&error));
         error.with_explanation(explanation)
     }

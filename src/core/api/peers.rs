@@ -50,7 +50,7 @@ pub(super) enum PollError {
 
 /// Why a request to another board has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BoardRequestError {
+pub enum BoardRequestError {
     #[error(transparent)]
     MemberList(#[from] Error),
     #[error("this cluster has no board named {board}")]
@@ -60,11 +60,11 @@ pub(super) enum BoardRequestError {
 }
 
 /// A successful response from another board.
-pub(crate) struct BoardResponse {
-    pub(crate) board: String,
+pub struct BoardResponse {
+    pub board: String,
     /// The address at which the board has responded.
-    pub(crate) endpoint: Endpoint,
-    pub(crate) json: Value,
+    pub endpoint: Endpoint,
+    pub json: Value,
 }
 
 pub(super) type PollResult = Result<Rc<BoardReport>, PollError>;
@@ -73,7 +73,7 @@ type PollResults = BTreeMap<NodeId, PollResult>;
 
 /// The latest status of every other board.
 #[derive(Default)]
-pub(super) struct BoardPoller {
+pub struct BoardPoller {
     results: RefCell<PollResults>,
     /// The boards that timed out in the last poll.
     timed_out: RefCell<BTreeSet<NodeId>>,
@@ -97,7 +97,7 @@ impl BoardPoller {
     }
 
     /// Returns a job that polls the boards, if a poll is due and no other client is running one.
-    pub(super) fn poll(self: &Rc<BoardPoller>, member: &Member) -> Option<Job<()>> {
+    pub fn poll(self: &Rc<BoardPoller>, member: &Member) -> Option<Job<()>> {
         if !self.is_poll_due() {
             return None;
         }
@@ -182,10 +182,10 @@ async fn known_members(member: &Member) -> Result<Vec<MemberInfo>, Error> {
 }
 
 /// Sends `call` to one board.
-pub(super) async fn get_from_board(
+pub async fn get_from_board(
     member: &Member,
     board: &str,
-    call: &BoardCall,
+    call: &impl serde::Serialize,
 ) -> Result<Value, BoardRequestError> {
     let members = known_members(member).await?;
     let Some(info) = members.into_iter().find(|info| info.name == board) else {
@@ -198,7 +198,7 @@ pub(super) async fn get_from_board(
 
 /// Sends a POST request to up to `CONCURRENT_MAX` other boards concurrently. It uses only HTTPS,
 /// because `body` may contain a secret. Returns the successful responses.
-pub(crate) async fn post_to_all(member: &Member, path: &str, body: &str) -> Vec<BoardResponse> {
+pub async fn post_to_all(member: &Member, path: &str, body: &str) -> Vec<BoardResponse> {
     let Some(security) = own_security(member).map(Arc::new) else { return Vec::new() };
     let members = known_members(member).await.unwrap_or_default();
     let peers = members.into_iter().filter(|info| info.id != member.id()).take(CONCURRENT_MAX);

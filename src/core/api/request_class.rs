@@ -5,14 +5,13 @@ use solder_client::rpc::{LeaseKeepAliveRequest, StreamCall as _};
 use solder_http::{Exchange, RequestClass};
 
 use super::codec::query;
+use super::overview;
 use super::routes::Route;
 
 pub(super) fn classify(route: &Route, exchange: &Exchange<'_>) -> RequestClass {
     match route {
-        Route::Devices(_) if matches!(exchange.method(), "GET" | "HEAD") => RequestClass::Status,
-        Route::Devices(_) => RequestClass::Command,
-        Route::WebUi(path) if path == "/device" => RequestClass::Command,
-        Route::WebUi(path) if path == "/overview" || path == "/board" => RequestClass::Status,
+        Route::Extension(_, route) => route.class,
+        Route::Page(path) => overview::request_class(path),
         Route::Probe(_) => RequestClass::Status,
         _ if may_wait(route, exchange) => RequestClass::LongWait,
         _ => RequestClass::Ordinary,
@@ -22,7 +21,6 @@ pub(super) fn classify(route: &Route, exchange: &Exchange<'_>) -> RequestClass {
 /// Returns whether the response waits for an event that may never happen.
 fn may_wait(route: &Route, exchange: &Exchange<'_>) -> bool {
     let query = query::parse_lenient(exchange.query());
-    let has_value = |name| query.first(name).is_some_and(|value| !matches!(value, "" | "0"));
 
     match route {
         Route::Call(_) if exchange.wants_websocket() => true,
@@ -30,9 +28,7 @@ fn may_wait(route: &Route, exchange: &Exchange<'_>) -> bool {
         Route::Call(_) if exchange.path() == LeaseKeepAliveRequest::TARGET.path => false,
         Route::Call(endpoint) => endpoint.is_long_lived(),
         Route::Key(_) => query.flag("watch").unwrap_or(false),
-        Route::Consul { .. } => has_value("index") || has_value("hash"),
-        Route::SelfInfo(_) | Route::Discovery(_) => query.first("wait").is_some(),
-        Route::WebUi(path) => path == "/events",
+        Route::Discovery(_) => query.first("wait").is_some(),
         _ => false,
     }
 }

@@ -12,7 +12,6 @@ use solder_base::signal::within;
 use solder_base::types::scaled_timeout;
 
 use super::Api;
-use super::devices::withdraw_revoked_commands;
 
 /// A command that was authorized just before its token ended reaches the store within this time.
 /// So does a waiting command that returns because its replacement is withdrawn.
@@ -44,7 +43,7 @@ pub async fn watch_revocations(api: Rc<Api>) {
         }
 
         if has_ended || is_due {
-            match withdraw_revoked_commands(&api).await {
+            match api.withdraw_revoked().await {
                 Ok(()) => checks_left -= 1,
                 Err(error) => log::debug!("cannot withdraw the commands of a token yet: {error}"),
             }

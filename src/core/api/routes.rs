@@ -4,17 +4,15 @@
 
 use std::borrow::Cow;
 
+use solder_http::RequestClass;
+
 use super::calls::{self, Endpoint, calls};
 use super::discovery::{self, DiscoveryPath};
-use super::web_ui;
-
-/// The routes that read or change the service catalog.
-const CATALOG_PATHS: [&str; 4] = ["/services", "/drains", "/singletons", "/prometheus"];
 
 /// The handler that a path selects.
 #[derive(Clone)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
-pub(crate) enum Route {
+pub enum Route {
     Call(&'static Endpoint),
     /// A path under `/v3/` that is not a known call.
     UnknownCall,
@@ -24,32 +22,63 @@ pub(crate) enum Route {
     Metrics,
     /// The description of this API.
     OpenApi,
-    /// The whole path of a route under one of `CATALOG_PATHS`.
-    Catalog(String),
-    /// Consul's API.
-    Consul {
-        /// What follows `/v1`, still percent-encoded.
-        path: String,
-        /// The parameter `token`, in which older Consul clients send their credential.
-        token: Option<String>,
-    },
-    /// What follows `/devices`, still percent-encoded.
-    Devices(String),
-    /// What follows `/self`.
-    SelfInfo(String),
     Discovery(DiscoveryPath),
-    /// A web UI path that needs a credential: what follows `/page`.
-    WebUi(String),
-    /// A web UI path that needs no credential: the static files, which browsers also get at `/`,
-    /// and the login.
-    PublicWebUi(String),
+    /// A part of the status, for `solder status` and other boards: what follows `/page`.
+    Page(String),
+    /// A route of the extension with this index.
+    Extension(usize, ExtensionRoute),
     Redirect(String),
     /// The keys of etcd's v2 API, which Solder does not have.
     V2Keys,
     NotFound,
 }
 
+/// How the core treats a request that an extension serves.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExtensionRoute {
+    pub credentials: Credentials,
+    pub class: RequestClass,
+    /// A credential that the client has sent outside the usual headers.
+    pub token: Option<Vec<u8>>,
+    /// The path may contain `//` or `..`, which would otherwise cause a redirect.
+    pub is_verbatim: bool,
+}
+
+impl ExtensionRoute {
+    pub fn new(credentials: Credentials, class: RequestClass) -> ExtensionRoute {
+        ExtensionRoute { credentials, class, token: None, is_verbatim: false }
+    }
+}
+
+/// Where a route's clients send their credential, and what happens if it is missing while
+/// authentication is enabled.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Credentials {
+    /// Nobody needs one.
+    None,
+    /// In a header. Over plain HTTP, the handler decides whether it needs one.
+    Optional,
+    /// In a header. The handler decides, and errors have the format of etcd's calls.
+    Call,
+    /// In a header. A client without one gets status 401.
+    Header,
+    /// Like `Header`, but browsers may send a cookie instead.
+    Cookie,
+    /// Like `Header`, but the status is 403.
+    Consul,
+}
+
 impl Route {
+    pub(super) fn credentials(&self) -> Credentials {
+        match self {
+            Route::Call(_) | Route::UnknownCall => Credentials::Call,
+            Route::Key(_) => Credentials::Header,
+            Route::Page(_) => Credentials::Cookie,
+            Route::Extension(_, route) => route.credentials,
+            _ => Credentials::Optional,
+        }
+    }
+
     /// Returns whether this is a call whose permissions are checked only once, at the start.
     pub(super) fn is_authorized_once(&self) -> bool {
         matches!(self, Route::Call(endpoint) if endpoint.is_authorized_once())
@@ -64,7 +93,7 @@ impl Route {
 
 /// A version or health endpoint.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Probe {
+pub enum Probe {
     Version,
     DebugVars,
     Health,
@@ -75,7 +104,7 @@ pub(crate) enum Probe {
 
 /// The checks of /livez and /readyz.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum ProbeCheck {
+pub enum ProbeCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
@@ -113,7 +142,7 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
     paths.into_iter().filter(|path| !path.is_empty())
 }
 
-/// The route of a request. `path` is as received.
+/// The core's route for a request. `path` is as received.
 pub(super) fn find(path: &str) -> Route {
     // Clients of older etcd versions use `/v3beta/` for the same calls.
     let path = match path.strip_prefix("/v3beta/") {
@@ -128,39 +157,18 @@ pub(super) fn find(path: &str) -> Route {
     if let Some(key) = path.strip_prefix("/kv/") {
         return Route::Key(key.to_owned());
     }
-    // So may the ID of a service instance or a check.
-    if let Some(rest) = strip_segment(&path, "/v1") {
-        return Route::Consul { path: rest.to_owned(), token: None };
-    }
     if let Some(clean) = clean_path(&path) {
         return Route::Redirect(clean);
     }
 
-    find_by_prefix(&path).unwrap_or_else(|| find_by_whole_path(&path))
-}
-
-/// Finds the routes whose handlers parse the rest of the path themselves.
-fn find_by_prefix(path: &str) -> Option<Route> {
-    if let Some(rest) = strip_segment(path, "/devices") {
-        return Some(Route::Devices(rest.to_owned()));
-    }
-    if CATALOG_PATHS.iter().any(|segment| strip_segment(path, segment).is_some()) {
-        return Some(Route::Catalog(path.to_owned()));
-    }
-    if let Some(rest) = strip_segment(path, "/self") {
-        return Some(Route::SelfInfo(rest.to_owned()));
-    }
-
-    let rest = strip_segment(path, "/page")?;
-    if web_ui::is_public(rest) {
-        Some(Route::PublicWebUi(rest.to_owned()))
-    } else {
-        Some(Route::WebUi(rest.to_owned()))
+    match strip_segment(&path, "/page") {
+        Some(rest) => Route::Page(rest.to_owned()),
+        None => find_by_whole_path(&path),
     }
 }
 
 /// Strips a whole leading segment: `/self` matches `/self` and `/self/name`, but not `/selfish`.
-fn strip_segment<'p>(path: &'p str, segment: &str) -> Option<&'p str> {
+pub fn strip_segment<'p>(path: &'p str, segment: &str) -> Option<&'p str> {
     path.strip_prefix(segment).filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -285,12 +293,8 @@ mod tests {
             ("/readyz/non_learner", Route::Probe(Probe::Readyz(Some(ProbeCheck::NonLearner)))),
             ("/kv//boards/../a", Route::Key("/boards/../a".to_owned())),
             ("/kv/", Route::Key(String::new())),
-            ("/services/web/pass", Route::Catalog("/services/web/pass".to_owned())),
-            ("/v1/a//b", Route::Consul { path: "/a//b".to_owned(), token: None }),
-            ("/self", Route::SelfInfo(String::new())),
-            ("/selfish", Route::NotFound),
-            ("/page/style.css", Route::PublicWebUi("/style.css".to_owned())),
-            ("/page/events", Route::WebUi("/events".to_owned())),
+            ("/page/overview", Route::Page("/overview".to_owned())),
+            ("/pages", Route::NotFound),
         ];
 
         for (path, route) in cases {

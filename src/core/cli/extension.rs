@@ -4,6 +4,9 @@ use std::ffi::OsString;
 
 use clap::ArgMatches;
 use clap::error::ErrorKind;
+use futures_lite::future::ready;
+use solder_api::status::ReceivedStatus;
+use solder_base::signal::Boxed;
 use solder_base::types::Bytes;
 use solder_client::rpc::WireEnds;
 
@@ -41,6 +44,31 @@ pub trait Commands: Sync {
     /// the reload.
     fn confirm_reload(&self, _session: &Session) -> CliResult {
         Ok(())
+    }
+
+    /// Returns the lines that `solder status` prints about the extension's part of the status.
+    fn status_lines(&self, _: &ReceivedStatus) -> serde_json::Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    /// Returns the prefix for `solder access new --device`, or `None` if the extension has no
+    /// devices.
+    fn device_prefix<'a>(
+        &self,
+        _device: &'a str,
+        _: &'a Session,
+    ) -> Option<Boxed<'a, CliResult<String>>> {
+        None
+    }
+
+    /// Warns if a new access token's prefix covers more than it seems to.
+    fn warn_about_prefix<'a>(&self, _prefix: &'a str, _: &'a Session) -> Boxed<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Runs before a member is removed, and returns a warning to print afterwards.
+    fn removal_warning<'a>(&self, _member: u64, _: &'a Session) -> Boxed<'a, Option<String>> {
+        Box::pin(ready(None))
     }
 
     /// Returns the key of a rule that `solder access revoke --wires` removes, or `None` if the

@@ -47,6 +47,7 @@ use solder_process::{
 
 use self::commands::client;
 pub use self::commands::cluster::snapshot::reject_stdin;
+pub use self::commands::cluster::status::status_totals;
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
 pub use self::commands::keys::put::read_value;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};

@@ -11,11 +11,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use solder_base::system::{if_exists, write_atomic};
-use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::OUTPUT_ABANDONED;
-use solder_config::Settings;
-
-use super::{devices, notify};
 
 pub const FILE: &str = "/etc/solder/abandoned-outputs";
 
@@ -31,40 +26,4 @@ pub fn record(name: &str) -> io::Result<()> {
 
     write_atomic(Path::new(FILE), &text)?;
     fs::set_permissions(FILE, Permissions::from_mode(FILE_MODE))
-}
-
-pub(super) fn warning(settings: &Settings) -> Option<Condition> {
-    let mut names = Vec::new();
-    let mut files = Vec::new();
-    for (name, marker) in devices::abandoned_outputs(settings) {
-        names.push(name);
-        files.push(marker.display().to_string());
-    }
-    if let Some(listed) = listed_names() {
-        names.push(listed);
-        files.push(FILE.to_owned());
-    }
-    if names.is_empty() {
-        return None;
-    }
-
-    let names = names.join(", ");
-    Some(OUTPUT_ABANDONED.with(
-        format!("outputs that were removed from the config file may still be on: {names}"),
-        format!("switch them off by hand, then delete {} and restart Solder", files.join(", ")),
-    ))
-}
-
-fn listed_names() -> Option<String> {
-    // The file is about the installed service, not about a server that was started by hand.
-    if !notify::has_service_manager() {
-        return None;
-    }
-
-    match if_exists(fs::read_to_string(FILE)) {
-        Ok(Some(listed)) => Some(Vec::from_iter(listed.lines()).join(", ")),
-        // A power cut may have left the file readable only by root.
-        Err(_) if Path::new(FILE).exists() => Some(format!("see {FILE}")),
-        Ok(None) | Err(_) => None,
-    }
 }

@@ -9,7 +9,7 @@ use async_io::Timer;
 use solder_cluster::member::Member;
 use solder_config::Settings;
 
-use super::devices;
+use super::component::{self, Components};
 use super::error::ServeError;
 use super::waiting::WaitingServer;
 
@@ -19,8 +19,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// `solder join` may be waiting for the result.
 const OLD_CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn is_pending(member: &Member, settings: &Settings) -> bool {
-    member.joining().pending_replacement().is_some() || devices::was_rejected(member, settings)
+pub(super) fn is_pending(member: &Member, settings: &Settings, components: Components) -> bool {
+    member.joining().pending_replacement().is_some()
+        || component::was_rejected(components, member, settings)
 }
 
 /// Returns once the member may serve. `has_other_url` is true if --discovery names a cluster other
@@ -39,9 +40,9 @@ pub(super) async fn wait(
 
     // Outputs normally resume without a quorum. On a removed board, they would come on at each
     // start.
-    if devices::was_rejected(member, settings) {
+    if component::was_rejected(waiting.components, member, settings) {
         confirm_membership(member, waiting, has_other_url).await?;
-        devices::set_rejected(settings, false).await;
+        component::set_rejected(waiting.components, settings, false).await;
     }
     Ok(())
 }

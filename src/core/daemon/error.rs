@@ -1,7 +1,6 @@
 //! The errors that keep a board from serving, and how soon each is worth another attempt.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,7 +13,6 @@ use solder_cluster::remedy::{self, Card, Responders};
 use solder_cluster::startup::BootstrapError;
 use solder_http::BindError;
 use solder_peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
-use solder_service_runtime::dns::DnsBindError;
 
 use super::etcd_guard::EtcdGuardError;
 
@@ -30,10 +28,9 @@ const UNKNOWN_MEMBER_RETRY_DELAY: Duration = Duration::from_secs(60);
 pub enum ServeError {
     #[error(transparent)]
     BindHttp(#[from] BindError),
-    #[error(transparent)]
-    BindDns(#[from] DnsBindError),
-    #[error("--pigpio cannot listen on {address}: {source}")]
-    BindPigpio { address: SocketAddr, source: io::Error },
+    /// An extension cannot start.
+    #[error("{0}")]
+    Extension(String),
     #[error(transparent)]
     BindPeer(#[from] ListenError),
     #[error(transparent)]

@@ -6,15 +6,15 @@
 //!            --> startup   (a board without data bootstraps or joins)
 //!            --> member    (locks the data directory, reads the WAL and the database)
 //!            --> serving   (the listeners are served on the main thread with the member's engine)
-//!            --> reload    (any number of times: devices, services, alerts and MQTT change)
+//!            --> reload    (any number of times: the extensions and the alerts change)
 //!            --> shutdown  (after a stop signal or a fatal error)
 //! ```
 //!
 //! This crate only connects the parts. The decisions are made in the crates `config`, `cluster` and
 //! `api`.
 //!
-//! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and
-//! reports startup warnings and readiness.
+//! It also starts the background tasks (HTTPS, alerts, mDNS, the watchdog) and each extension's
+//! [`Component`], and reports startup warnings and readiness.
 //!
 //! Large futures are boxed before they are spawned or combined. Each move would otherwise copy them
 //! on the stack, and stack pages that startup has touched stay resident.
@@ -28,16 +28,12 @@ mod auto_tls;
 mod backup_timer;
 mod bootstrap;
 mod component;
-#[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
-mod devices;
 mod error;
 mod etcd_guard;
 mod failed_storage;
 mod foreign_data;
 mod https;
 mod listeners;
-#[cfg(feature = "gpio")]
-mod mqtt;
 mod needs_operator;
 pub mod notify;
 mod options;
@@ -47,7 +43,6 @@ pub mod reload;
 mod resources;
 mod scheduler;
 mod service_status;
-mod services;
 mod shutdown;
 pub mod signals;
 mod stack;
@@ -79,13 +74,13 @@ use solder_config::{Dialect, Settings, Sources};
 use solder_peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
-pub use self::component::{Component, Components};
+pub use self::component::{Bound, Component, Components, OnlyApi, ReloadRefusal, Running, Server};
 pub use self::error::ServeError;
 use self::https::ProvidedCert;
 pub use self::https::check_provided_files;
 use self::listeners::Listeners;
 use self::reload::{CurrentSettings, Hooks, RunningConfig};
-pub use self::resources::{return_free_pages, tune_allocator_for_parsing};
+pub use self::resources::{return_free_pages, return_free_pages_after, tune_allocator_for_parsing};
 use self::shutdown::Shutdown;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
@@ -96,7 +91,7 @@ use self::warnings::{plain_http_warning, startup_warnings, warn_while_auth_disab
 pub const DEMO_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
 /// The executor of the main thread, which runs the member's engine and all server tasks.
-type Executor = Rc<LocalExecutor<'static>>;
+pub type Executor = Rc<LocalExecutor<'static>>;
 
 /// The startup timeout to request from the service manager. Startup includes reading the WAL and
 /// the database.
@@ -106,6 +101,7 @@ struct ServerConfig {
     settings: CurrentSettings,
     /// `None`: the server never reloads.
     reloadable: Option<RunningConfig>,
+    components: Components,
 }
 
 /// Serves until a stop signal arrives. `settings` must come from `sources`. If `sources` is an
@@ -115,25 +111,30 @@ pub fn serve(
     sources: Sources,
     fallback_reason: Option<String>,
     hooks: Hooks,
-    _components: Components,
+    components: Components,
 ) -> Result<(), ServeError> {
     let reloadable = Some(RunningConfig::new(sources, fallback_reason, hooks));
-    serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable })
+    serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable, components })
 }
 
 /// Like `serve`, for a standalone discovery service, which has nothing to reload.
-pub fn serve_discovery(settings: Settings, _components: Components) -> Result<(), ServeError> {
-    serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable: None })
+pub fn serve_discovery(settings: Settings, components: Components) -> Result<(), ServeError> {
+    serve_with(ServerConfig {
+        settings: CurrentSettings::new(settings),
+        reloadable: None,
+        components,
+    })
 }
 
 fn serve_with(config: ServerConfig) -> Result<(), ServeError> {
     let current = config.settings.clone();
+    let components = config.components;
     signals::init();
     logging::init(current.get().log);
 
     // This process may have been started by `reexec_to_wait` below.
     if let Some((pause, reason)) = needs_operator::inherited_error() {
-        return needs_operator::report_and_wait(&current.get(), pause, &reason);
+        return needs_operator::report_and_wait(&current.get(), components, pause, &reason);
     }
 
     let Err(error) = try_serve(config) else { return Ok(()) };
@@ -145,7 +146,7 @@ fn serve_with(config: ServerConfig) -> Result<(), ServeError> {
     // A startup error may follow a power cut that left device outputs, such as a heater, on. But a
     // second server that was started by mistake must not touch the outputs of the first.
     if board::has_data(&settings.data_dir) && !board::is_in_use(&settings.data_dir) {
-        async_io::block_on(devices::make_outputs_safe(settings));
+        async_io::block_on(component::make_safe(components, settings));
     }
 
     // A service manager would restart the server every few seconds. So if only an operator can fix
@@ -161,10 +162,11 @@ fn serve_with(config: ServerConfig) -> Result<(), ServeError> {
 fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let current = config.settings.clone();
     let settings = &*current.get();
+    let components = config.components;
     let started_at = Instant::now();
     prepare_process(settings);
 
-    let sockets = Listeners::bind(settings)?;
+    let sockets = Listeners::bind(settings, components)?;
     https::check_provided_files(settings)?;
     // While this value lives, commands on this board find the server without --endpoints.
     let _published = sockets.publish_addresses();
@@ -172,7 +174,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
 
     // Bootstrap or join. This can block for as long as the other boards are unreachable.
     let is_first_start = !board::has_data(&settings.data_dir);
-    let waiting = WaitingServer::new(&sockets, settings);
+    let waiting = WaitingServer::new(&sockets, settings, components);
     let executor = Rc::new(LocalExecutor::new());
     let (opened, outcome) = match open_member(settings, &waiting, &executor) {
         Ok(opened) => opened,
@@ -191,7 +193,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     for warning in warnings {
         member.health().warn(warning);
     }
-    if admission::is_pending(&member, settings) {
+    if admission::is_pending(&member, settings, components) {
         wait_for_admission(engine.as_mut(), &member, settings, &waiting, &executor, has_other_url)?;
     }
 
@@ -213,7 +215,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     // The engine runs until it fails, or until the serving task stops the member.
     let exit = member.block_on(scheduler::run(engine, &executor));
     if let Err(error) = &exit {
-        async_io::block_on(executor.run(shutdown.fail(error, &current.get())));
+        async_io::block_on(executor.run(shutdown.fail(error, &current.get(), components)));
     }
 
     // Cancelling the task withdraws this board's mDNS records.
@@ -252,7 +254,7 @@ fn open_member(
     let peer_addresses = peer_listeners.iter().map(PeerListener::address).collect();
 
     let has_other_url = ignored_url.is_some();
-    let warnings = startup_warnings(settings, &options.start, ignored_url);
+    let warnings = startup_warnings(settings, waiting.components, &options.start, ignored_url);
 
     let opened = dir_lock.open(options)?.with_board_tls(board_keys);
     opened.check_board_tls()?;
@@ -298,7 +300,7 @@ fn wait_for_admission(
 
     let result = waiting.serve_during(executor.run(future::or(failed, admitted)));
     if result.is_err() {
-        async_io::block_on(devices::make_outputs_safe(settings));
+        async_io::block_on(component::make_safe(waiting.components, settings));
     }
     result
 }

@@ -17,38 +17,37 @@ use solder_cluster::member::{Cluster, Member};
 use solder_config::{ListenUrl, Settings};
 use solder_http::{HttpServer, Listener};
 use solder_mdns::Announcer;
-use solder_service_runtime::dns::DnsSockets;
 
 use super::alerts::AlertTask;
-use super::devices::{DeviceTasks, PigpioSockets};
+use super::component::{Bound, Components, Server};
 use super::error::ServeError;
 use super::https::{self, ProvidedCert};
 use super::readiness::{report_ready, until_ready};
-use super::reload::{self, Components};
+use super::reload::{self, ReloadableParts};
 use super::service_status::ServiceStatus;
-use super::services::{self, ServiceTasks};
 use super::shutdown::{Cause, Shutdown};
 use super::signals::StopSignal;
 use super::{Executor, ServerConfig, notify, options, voltage, watchdog};
 
-/// The listening sockets for clients, metrics, DNS and pigpio.
+/// The listening sockets for clients, metrics and extensions.
 pub(super) struct Listeners {
     clients: Vec<Listener>,
     metrics: Vec<Listener>,
-    dns: Vec<DnsSockets>,
-    pigpio: PigpioSockets,
+    extensions: Vec<Box<dyn Bound>>,
     /// Opens its sockets only while it has something to announce.
     pub(super) mdns: Rc<Announcer>,
 }
 
 impl Listeners {
-    pub(super) fn bind(settings: &Settings) -> Result<Listeners, ServeError> {
+    pub(super) fn bind(
+        settings: &Settings,
+        components: Components,
+    ) -> Result<Listeners, ServeError> {
         let clients = &settings.clients;
         Ok(Listeners {
             clients: bind_http(&clients.listen_urls, clients.is_https_open(settings.dialect))?,
             metrics: bind_http(&clients.listen_metrics, clients.is_metrics_https_open())?,
-            dns: services::bind_dns(settings)?,
-            pigpio: PigpioSockets::bind(settings)?,
+            extensions: components.iter().map(|it| it.bind(settings)).collect::<Result<_, _>>()?,
             mdns: Rc::default(),
         })
     }
@@ -72,11 +71,10 @@ impl Listeners {
         }
     }
 
-    /// The addresses of the HTTP, DNS and pigpio listeners, which this board may not have yet.
+    /// The addresses of all listeners, which this board may not have yet.
     pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         let http = self.http().filter_map(tcp_address);
-        let dns = self.dns.iter().map(DnsSockets::address);
-        http.chain(dns).chain(self.pigpio.addresses())
+        http.chain(self.extensions.iter().flat_map(|bound| bound.addresses()))
     }
 
     /// The listeners that speak HTTP.
@@ -101,13 +99,12 @@ impl Listeners {
         if let Some(running) = &config.reloadable {
             running.report_fallback(&status);
         }
-        super::warnings::report_mistakes(&settings, &member);
 
-        let api = Api::new(member.clone(), options::api_options(&settings));
-        let services =
-            ServiceTasks::start(self.dns, self.mdns, &api, &member, &settings, &executor);
-        let devices = DeviceTasks::start(self.pigpio, &member, &settings, &executor);
-        let api = Rc::new(devices.add_routes(services.add_routes(api)));
+        let server =
+            Server { member: &member, settings: &settings, executor: &executor, mdns: &self.mdns };
+        let extensions = Vec::from_iter(self.extensions.into_iter().map(|it| it.start(&server)));
+        let apis = extensions.iter().map(|extension| extension.api()).collect();
+        let api = Rc::new(Api::new(member.clone(), options::api_options(&settings), apis));
 
         serve_board_calls(&api);
         let wear = executor.spawn(watch_wear(api.clone()).boxed_local());
@@ -123,12 +120,12 @@ impl Listeners {
             report_ready(member.clone(), settings, status.clone(), urls, started_at).boxed_local(),
         );
 
-        let mut components = Components { settings: config.settings, devices, services, alerts };
+        let mut parts = ReloadableParts { settings: config.settings, extensions, alerts };
         let reloading = async {
             if let Some(running) = config.reloadable {
                 // Devices and services handle no request before this.
                 Cluster::new(&member).wait_replayed().await;
-                reload::run(running, &mut components, status).await;
+                reload::run(running, &mut parts, status).await;
             }
             future::pending().await
         };
@@ -153,9 +150,9 @@ impl Listeners {
             revocations,
             voltage,
             storage,
-            components.alerts,
+            parts.alerts,
         ));
-        shutdown.stop_devices(&mut components.devices, &components.settings.get()).await;
+        shutdown.stop_extensions(&mut parts.extensions, &parts.settings.get()).await;
         if cause == Cause::FatalError {
             return;
         }
@@ -163,7 +160,9 @@ impl Listeners {
         http.stop.trigger();
         http.clients.await;
         http.metrics.await;
-        components.services.prepare_stop().await;
+        for extension in &parts.extensions {
+            extension.finish().await;
+        }
         member.stop().await;
     }
 }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use solder_base::signal::within;
 use solder_config::Settings;
 
+use super::component::Components;
 use super::error::ServeError;
 use super::waiting::WaitingServer;
 use super::{Listeners, notify, signals};
@@ -62,11 +63,12 @@ pub(super) fn inherited_error() -> Option<(Duration, String)> {
 /// Reports the error to clients until the pause is over or a stop signal arrives.
 pub(super) fn report_and_wait(
     settings: &Settings,
+    components: Components,
     pause: Duration,
     message: &str,
 ) -> Result<(), ServeError> {
-    let sockets = Listeners::bind(settings)?;
-    let waiting = WaitingServer::new(&sockets, settings);
+    let sockets = Listeners::bind(settings, components)?;
+    let waiting = WaitingServer::new(&sockets, settings, components);
 
     waiting.set_reason(message);
     notify::needs_operator(message);

@@ -76,7 +76,7 @@ pub fn return_free_pages() {
 
 /// Returns free heap pages shortly after each signal. A burst of requests leaves free blocks in the
 /// middle of the heap, and glibc only shrinks a heap at its end.
-pub(super) async fn return_free_pages_after(work_done: Rc<Signal>) {
+pub async fn return_free_pages_after(work_done: Rc<Signal>) {
     loop {
         work_done.notified().await;
         Timer::after(RELEASE_DELAY).await;

@@ -17,7 +17,7 @@ use solder_cluster::member::FatalError;
 use solder_cluster::startup::Departure;
 use solder_config::Settings;
 
-use super::devices::{self, DeviceTasks};
+use super::component::{self, Components, Running};
 use super::signals::{self, StopSignal};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,11 +27,11 @@ pub(super) enum Cause {
     FatalError,
 }
 
-/// Connects the task that owns the devices with the caller of the engine.
+/// Connects the task that owns the extensions with the caller of the engine.
 #[derive(Clone)]
 pub(super) struct Shutdown {
     engine_failed: StopSignal,
-    devices_stopped: StopSignal,
+    extensions_stopped: StopSignal,
     was_removed: Rc<Cell<bool>>,
 }
 
@@ -39,42 +39,52 @@ impl Shutdown {
     pub(super) fn new() -> Shutdown {
         Shutdown {
             engine_failed: StopSignal::new(),
-            devices_stopped: StopSignal::new(),
+            extensions_stopped: StopSignal::new(),
             was_removed: Rc::default(),
         }
     }
 
-    /// Waits until the server must end. The caller must then call `stop_devices`.
+    /// Waits until the server must end. The caller must then call `stop_extensions`.
     pub(super) async fn requested(&self) -> Cause {
         let signal = returning(signals::wait_for_termination(), Cause::Signal);
         let failure = returning(self.engine_failed.clone().triggered(), Cause::FatalError);
         future::or(signal, failure).await
     }
 
-    /// Makes the outputs safe, and then lets `fail` return.
-    pub(super) async fn stop_devices(&self, devices: &mut DeviceTasks, settings: &Settings) {
-        devices.stop(settings).await;
-        // A removed board accepts no commands, so nobody could switch an output off later.
-        if self.was_removed.get() {
-            devices.make_plain_outputs_safe(settings).await;
+    /// Lets the extensions make their outputs safe, and then lets `fail` return.
+    pub(super) async fn stop_extensions(
+        &self,
+        extensions: &mut [Box<dyn Running>],
+        settings: &Settings,
+    ) {
+        for extension in extensions {
+            extension.stop(settings).await;
+            if self.was_removed.get() {
+                extension.leave(settings).await;
+            }
         }
-        self.devices_stopped.trigger();
+        self.extensions_stopped.trigger();
     }
 
-    /// Reports that the engine has failed, and waits until the devices have stopped.
-    pub(super) async fn fail(&self, error: &FatalError, settings: &Settings) {
+    /// Reports that the engine has failed, and waits until the extensions have stopped.
+    pub(super) async fn fail(
+        &self,
+        error: &FatalError,
+        settings: &Settings,
+        components: Components,
+    ) {
         self.was_removed.set(error.is_removal);
         self.engine_failed.trigger();
 
         // Keep the outputs from resuming at the next start, until the cluster accepts this board.
         if error.is_permanent {
-            devices::set_rejected(settings, true).await;
+            component::set_rejected(components, settings, true).await;
         }
         if error.is_removal {
             let data_dir = settings.data_dir.clone();
             smol::unblock(move || Departure::record_removal(&data_dir)).await;
         }
 
-        self.devices_stopped.clone().triggered().await;
+        self.extensions_stopped.clone().triggered().await;
     }
 }

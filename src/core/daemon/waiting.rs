@@ -13,8 +13,9 @@ use solder_base::signal::within;
 use solder_config::Settings;
 use solder_http::Listener;
 
+use super::component::{self, Components};
 use super::signals::StopSignal;
-use super::{Executor, Listeners, START_TIMEOUT, devices, https, notify, options, watchdog};
+use super::{Executor, Listeners, START_TIMEOUT, https, notify, options, watchdog};
 
 /// How long a wait may delay the boot. Most joins are faster, so `systemctl start` still waits for
 /// them. This is also the interval between status updates.
@@ -30,18 +31,23 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct WaitingServer<'a> {
     sockets: &'a Listeners,
     settings: &'a Settings,
+    pub(super) components: Components,
     handler: Rc<solder_api::WaitingHandler>,
     reason: RefCell<String>,
 }
 
 impl<'a> WaitingServer<'a> {
-    pub(super) fn new(sockets: &'a Listeners, settings: &'a Settings) -> WaitingServer<'a> {
+    pub(super) fn new(
+        sockets: &'a Listeners,
+        settings: &'a Settings,
+        components: Components,
+    ) -> WaitingServer<'a> {
         let mut names = vec![settings.name.clone()];
         names.extend_from_slice(&settings.clients.advertise_client_urls);
 
         let handler = Rc::new(solder_api::WaitingHandler::new(names));
         let reason = RefCell::new("contacting the other boards".to_owned());
-        WaitingServer { sockets, settings, handler, reason }
+        WaitingServer { sockets, settings, components, handler, reason }
     }
 
     /// Like `respond_during`, but also tells the service manager that the board is waiting to join.
@@ -119,7 +125,7 @@ impl<'a> WaitingServer<'a> {
                 return;
             }
 
-            let all_are_safe = devices::make_outputs_safe(self.settings).await;
+            let all_are_safe = component::make_safe(self.components, self.settings).await;
             if all_are_safe {
                 return;
             }

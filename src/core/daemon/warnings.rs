@@ -5,41 +5,25 @@ use solder_cluster::board::Bootstrap;
 use solder_cluster::member::Member;
 use solder_config::Settings;
 
-use super::{abandoned_outputs, profile, storage, stray_data_dir};
+use super::{Components, profile, storage, stray_data_dir};
 
 /// Returns warnings about the data directory and the settings, followed by `ignored_url`.
 pub(super) fn startup_warnings(
     settings: &Settings,
+    components: Components,
     start: &Bootstrap,
     ignored_url: Option<Condition>,
 ) -> Vec<Condition> {
     let starts_alone = *start == Bootstrap::Alone && !settings.api.discovery_only;
 
-    let warnings = [
+    let mut warnings = vec![
         storage::warning(&settings.data_dir),
         if starts_alone { stray_data_dir::warning(settings) } else { None },
         profile::warning(settings),
-        abandoned_outputs::warning(settings),
-        force_new_cluster_warning(settings),
-        ignored_url,
     ];
+    warnings.extend(components.iter().map(|component| component.startup_warning(settings)));
+    warnings.extend([force_new_cluster_warning(settings), ignored_url]);
     warnings.into_iter().flatten().collect()
-}
-
-/// Shows the mistakes in the device settings, or withdraws them. They have been logged already.
-pub(super) fn report_mistakes(settings: &Settings, member: &Member) {
-    let mistakes = &settings.mistakes;
-    if mistakes.is_empty() {
-        return member.health().clear(conditions::CONFIG_SUSPECT);
-    }
-
-    let problems: Vec<String> =
-        mistakes.iter().map(|it| format!("device {}: {}", it.device, it.problem)).collect();
-    let mut fixes: Vec<&str> = mistakes.iter().map(|it| it.fix.as_str()).collect();
-    fixes.dedup();
-
-    let fix = format!("{}. Then run `sudo solder reload`", fixes.join(", and "));
-    member.health().report(conditions::CONFIG_SUSPECT.with(problems.join("; "), fix));
 }
 
 /// Returns a warning if the config file or an environment variable sets `force-new-cluster`.

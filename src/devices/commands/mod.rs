@@ -6,20 +6,24 @@ mod fail_safe;
 mod gpio;
 #[cfg(feature = "gpio")]
 mod guards;
+mod lookups;
 mod outline;
 #[cfg(feature = "gpio")]
 mod run_device;
 #[cfg(feature = "gpio")]
 mod server_settings;
+mod status;
 #[cfg(feature = "gpio")]
 mod top_level;
 
 #[cfg(feature = "gpio")]
 use clap::{ArgMatches, FromArgMatches as _, Subcommand as _};
+use solder_api::status::ReceivedStatus;
+use solder_base::signal::Boxed;
 use solder_base::types::Bytes;
 #[cfg(feature = "gpio")]
-use solder_cli::{Action, Session};
-use solder_cli::{Commands, Outline};
+use solder_cli::Action;
+use solder_cli::{Commands, Outline, Session};
 use solder_client::rpc::WireEnds;
 use solder_device_logic::{DeviceName, KeyPart};
 use solder_process::{CliError, CliResult};
@@ -31,6 +35,26 @@ use self::top_level::DevicesCommand;
 impl Commands for crate::Devices {
     fn outline(&self) -> &'static Outline {
         &OUTLINE
+    }
+
+    fn status_lines(&self, status: &ReceivedStatus) -> serde_json::Result<Vec<String>> {
+        status::lines(status)
+    }
+
+    fn device_prefix<'a>(
+        &self,
+        device: &'a str,
+        session: &'a Session,
+    ) -> Option<Boxed<'a, CliResult<String>>> {
+        Some(Box::pin(lookups::token_prefix(device, session)))
+    }
+
+    fn warn_about_prefix<'a>(&self, prefix: &'a str, session: &'a Session) -> Boxed<'a, ()> {
+        Box::pin(lookups::warn_if_open_ended(prefix, session))
+    }
+
+    fn removal_warning<'a>(&self, member: u64, session: &'a Session) -> Boxed<'a, Option<String>> {
+        Box::pin(lookups::removal_warning(member, session))
     }
 
     #[cfg(feature = "gpio")]

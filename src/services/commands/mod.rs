@@ -2,8 +2,10 @@
 
 mod service;
 mod singleton;
+mod status;
 
 use clap::{ArgMatches, FromArgMatches as _, Subcommand};
+use solder_api::status::ReceivedStatus;
 use solder_cli::{Action, Commands, Context, Outline};
 use solder_process::CliResult;
 
@@ -43,6 +45,10 @@ impl ServicesCommand {
 impl Commands for crate::Services {
     fn outline(&self) -> &'static Outline {
         &OUTLINE
+    }
+
+    fn status_lines(&self, status: &ReceivedStatus) -> serde_json::Result<Vec<String>> {
+        status::lines(status)
     }
 
     fn has_command(&self, name: &str) -> bool {

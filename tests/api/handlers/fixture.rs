@@ -18,7 +18,7 @@ use solder_base::types::{Command, LeaseId, PutRequest};
 use solder_cluster::member::{Cluster, Member};
 use solder_cluster::{board, startup};
 use solder_http::Listener;
-use solder_service_runtime::{HealthyNames, ServiceSettings, ServicesHandle};
+use solder_service_runtime::{Catalog, HealthyNames, ServiceSettings, ServicesHandle};
 use tempfile::TempDir;
 use test_support::tls_setup::server_certificate;
 use test_support::wait;
@@ -163,10 +163,15 @@ fn start_api(
         names,
     );
 
-    let api = Rc::new(Api::new(member.clone(), options).with_services(services));
+    let catalog = Rc::new(Catalog::new(Cluster::new(member)));
+    let extensions: Vec<Box<dyn solder_api::Extension>> = vec![
+        Box::<solder_devices::api::DeviceApi>::default(),
+        Box::new(solder_services::api::ServiceApi::new(services, catalog.clone(), Rc::default())),
+        Box::<solder_web_ui::WebUiApi>::default(),
+    ];
+    let api = Rc::new(Api::new(member.clone(), options, extensions));
     // Handle the requests that boards send to each other.
     solder_api::serve_board_calls(&api);
-    let catalog = api.catalog();
 
     let tasks = vec![
         executor.spawn(run_services),

@@ -4,8 +4,8 @@ use solder_base::types::reserved::BROWSER_PREFIX;
 use solder_cluster::auth::Credential;
 use solder_http::Requester;
 
-pub(crate) const ACCESS_COOKIE: &str = "solder";
-pub(crate) const USER_COOKIE: &str = "solder-user";
+pub const ACCESS_COOKIE: &str = "solder";
+pub const USER_COOKIE: &str = "solder-user";
 
 /// The header that makes a browser delete its access token.
 pub(super) const DELETE_ACCESS_COOKIE: (&str, &str) =

@@ -8,16 +8,16 @@ use solder_cluster::auth::Credential;
 use solder_http::{Closed, Exchange, Requester, ResponseHead};
 
 use super::cookie::{DELETE_ACCESS_COOKIE, access_cookie};
-use crate::Api;
 use crate::codec::text::{NO_SNIFF, text_head};
 use crate::codec::{ApiError, Code, send_error, send_error_with, status};
-use crate::routes::Route;
+use crate::routes::{Credentials, Route};
+use crate::{Api, ExtensionRoute};
 
 const INVALID_COOKIE_TEXT: &[u8] = b"this device's access token has expired or was revoked\n";
 
 /// Returns the client's credential header. In order of precedence: the token header of etcd
 /// clients, `Authorization`, or the token in a WebSocket handshake.
-pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
+pub fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
     if let Some(token) = requester.header("grpc-metadata-token") {
         return Some(Cow::Borrowed(token));
     }
@@ -29,20 +29,17 @@ pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8
     Some(Cow::Owned([b"Bearer ", token].concat()))
 }
 
-/// Like [`authorization`], but Consul's routes first try the places where Consul's clients put a
-/// token. Some clients send an empty token if they have none.
+/// Like [`authorization`], but prefers a token that the route has found in another place.
 pub(super) fn route_authorization<'x>(
     route: &'x Route,
     requester: &Requester<'x>,
 ) -> Option<Cow<'x, [u8]>> {
-    if let Route::Consul { token, .. } = route {
-        let candidates = [token.as_deref().map(str::as_bytes), requester.header("x-consul-token")];
-        if let Some(token) = candidates.into_iter().flatten().find(|token| !token.is_empty()) {
-            return Some(Cow::Borrowed(token));
+    match route {
+        Route::Extension(_, ExtensionRoute { token: Some(token), .. }) => {
+            Some(Cow::Borrowed(token))
         }
+        _ => authorization(requester),
     }
-
-    authorization(requester)
 }
 
 /// Returns the access token in `header`, which is the result of [`route_authorization`]. Requests
@@ -52,24 +49,24 @@ pub(super) fn access_token(
     header: Option<&[u8]>,
     requester: &Requester<'_>,
 ) -> Option<Credential> {
-    match (header, route) {
+    match (header, route.credentials()) {
         (Some(header), _) => Credential::from_header(header),
-        (None, Route::WebUi(_)) => access_cookie(requester),
+        (None, Credentials::Cookie) => access_cookie(requester),
         (None, _) => None,
     }
 }
 
 /// Rejects a client without a valid credential, in the route's format. On most routes, browsers
 /// then prompt for one.
-pub(crate) async fn send_unauthorized(
+pub async fn send_unauthorized(
     route: &Route,
     exchange: &mut Exchange<'_>,
     error: &ApiError,
 ) -> Result<(), Closed> {
-    match route {
-        Route::Call(_) | Route::UnknownCall => send_error(exchange, error).await,
+    match route.credentials() {
+        Credentials::Call => send_error(exchange, error).await,
         // The web UI explains what to do. The browser's password prompt would only get in the way.
-        Route::WebUi(_) => {
+        Credentials::Cookie => {
             let text = match access_cookie(&exchange.requester()) {
                 Some(_) => INVALID_COOKIE_TEXT,
                 None => b"this device is not connected yet\n",
@@ -77,7 +74,7 @@ pub(crate) async fn send_unauthorized(
             exchange.reply(text_head(error.status()), text).await
         }
         // To Consul's clients, status 401 means that the server does not use tokens.
-        Route::Consul { .. } if error.code == Code::Unauthenticated => {
+        Credentials::Consul if error.code == Code::Unauthenticated => {
             let text = format!("Permission denied: {}\n", error.text());
             exchange.reply(text_head(status::FORBIDDEN), text.as_bytes()).await
         }
@@ -92,13 +89,14 @@ pub(crate) async fn send_unauthorized(
 
 /// Like [`send_unauthorized`], while authentication is disabled. An invalid cookie must not lock a
 /// browser out of an address that needs no token, so the response deletes it.
-pub(crate) async fn reject_access_token(
+pub async fn reject_access_token(
     route: &Route,
     exchange: &mut Exchange<'_>,
     error: &ApiError,
 ) -> Result<(), Closed> {
     let requester = exchange.requester();
-    let has_cookie = matches!(route, Route::WebUi(_)) && access_cookie(&requester).is_some();
+    let has_cookie =
+        route.credentials() == Credentials::Cookie && access_cookie(&requester).is_some();
     if !has_cookie || requester.is_restricted_tls() || requester.is_forwarded() {
         return send_unauthorized(route, exchange, error).await;
     }
@@ -108,7 +106,7 @@ pub(crate) async fn reject_access_token(
 }
 
 impl Api {
-    pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
+    pub fn log_wrong_credential(&self, requester: &Requester<'_>) {
         self.log_failed_login(requester.peer(), format_args!("a wrong or revoked credential"));
     }
 

@@ -37,7 +37,7 @@ use super::credentials::{access_token, route_authorization, send_unauthorized};
 use super::permission::{AccessGrant, Caller, UserSession};
 use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
-use crate::routes::Route;
+use crate::routes::{Credentials, Route};
 
 impl Api {
     /// Identifies the client while authentication is disabled. Fails if the client needs a
@@ -48,7 +48,7 @@ impl Api {
         requester: &Requester<'_>,
     ) -> ApiResult<Caller> {
         // The web UI's static files and login never need a token.
-        if matches!(route, Route::PublicWebUi(_)) {
+        if route.credentials() == Credentials::None {
             return Ok(Caller::Trusted);
         }
 
@@ -172,14 +172,12 @@ impl Api {
     /// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints
     /// are open over plain HTTP, as in etcd, but not through a proxy or over restricted HTTPS.
     fn needs_login(&self, route: &Route, requester: &Requester<'_>) -> bool {
-        match route {
-            Route::Key(_)
-            | Route::Catalog(_)
-            | Route::Consul { .. }
-            | Route::SelfInfo(_)
-            | Route::WebUi(_) => true,
-            Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
-            _ => requester.is_restricted_tls() || self.is_indirect(route, requester),
+        match route.credentials() {
+            Credentials::Header | Credentials::Cookie | Credentials::Consul => true,
+            Credentials::None | Credentials::Call => false,
+            Credentials::Optional => {
+                requester.is_restricted_tls() || self.is_indirect(route, requester)
+            }
         }
     }
 
@@ -231,7 +229,7 @@ impl Api {
         route: &Route,
         requester: &Requester<'_>,
     ) -> Caller {
-        if matches!(route, Route::WebUi(_))
+        if route.credentials() == Credentials::Cookie
             && let Some(token) = user_token(requester)
         {
             return match self.verify_token(token).await {

@@ -16,8 +16,8 @@ mod token_rights;
 mod unit_login;
 mod user_roles;
 
-pub(crate) use self::cookie::{ACCESS_COOKIE, USER_COOKIE};
-pub(crate) use self::credentials::{authorization, reject_access_token, send_unauthorized};
-pub(crate) use self::passwords::PasswordChecker;
-pub(crate) use self::permission::{Caller, describe_range};
-pub(crate) use self::requirements::{LeaseAccess, Needs, UserRule};
+pub use self::cookie::{ACCESS_COOKIE, USER_COOKIE};
+pub use self::credentials::{authorization, reject_access_token, send_unauthorized};
+pub use self::passwords::PasswordChecker;
+pub use self::permission::{Caller, describe_range};
+pub use self::requirements::{LeaseAccess, Needs, UserRule};

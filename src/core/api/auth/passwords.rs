@@ -16,12 +16,12 @@ use std::time::{Duration, Instant, SystemTime};
 use async_io::Timer;
 use futures_lite::future::{block_on, or};
 use smol::channel::{Receiver, Sender, TrySendError, bounded};
+use solder_base::secret::random_secret;
 use solder_base::system;
 use solder_base::tls::Clock;
 use solder_base::types::{AuthError, PasswordHash};
 use solder_cluster::access::Login;
 use solder_cluster::auth::{self, Jwt, JwtCache, LoginLimiter, PasswordCache, password};
-use solder_cluster::board::random_secret;
 use solder_cluster::clock;
 
 use crate::Api;
@@ -47,7 +47,7 @@ struct HashQueues {
 }
 
 /// The state for checking passwords and tokens, shared by all requests.
-pub(crate) struct PasswordChecker {
+pub struct PasswordChecker {
     options: auth::Options,
     /// `None` if the server issues etcd's "simple" tokens, which it keeps in memory, instead of
     /// JWTs.
@@ -147,7 +147,7 @@ fn run_worker(urgent: &Receiver<HashJob>, ordinary: &Receiver<HashJob>) {
 
 impl Api {
     /// Issues a login token for a user whose password has been verified.
-    pub(crate) async fn issue_token(&self, login: Login) -> ApiResult<String> {
+    pub async fn issue_token(&self, login: Login) -> ApiResult<String> {
         let Some(jwt) = self.passwords.jwt.clone() else {
             let ttl = self.passwords.options.token_ttl;
             return Ok(self.member.auth().issue_login_token(login, ttl));
@@ -188,7 +188,7 @@ impl Api {
     }
 
     /// Verifies a password, and returns the auth revision at which it was correct.
-    pub(crate) async fn check_password(&self, name: &str, password: String) -> ApiResult<u64> {
+    pub async fn check_password(&self, name: &str, password: String) -> ApiResult<u64> {
         let users = self.member.auth().users();
         if !users.is_enabled {
             return Err(AuthError::NotEnabled.into());

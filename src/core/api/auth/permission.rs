@@ -29,15 +29,15 @@ use solder_cluster::access::Login;
 use solder_cluster::auth::{Credential, Need, Rights};
 
 use super::requirements::{LeaseAccess, Needs, UserRule};
+use crate::Api;
 use crate::codec::{ApiError, ApiResult};
-use crate::{Api, key_rules};
 
 /// The client of a request.
 ///
 /// `Display` describes the client in log messages.
 #[derive(derive_more::Display)]
 #[display("a client without a credential")]
-pub(crate) enum Caller {
+pub enum Caller {
     /// Needs no credential.
     Trusted,
     /// Has sent a valid access token.
@@ -67,14 +67,14 @@ impl Caller {
 }
 
 /// A valid access token and its rights.
-pub(crate) struct AccessGrant {
-    pub(crate) credential: Credential,
-    pub(crate) rights: Rights,
+pub struct AccessGrant {
+    pub credential: Credential,
+    pub rights: Rights,
 }
 
 /// A logged-in user, for the duration of one request.
-pub(crate) struct UserSession {
-    pub(crate) login: Login,
+pub struct UserSession {
+    pub login: Login,
     /// The ranges that this request reads. The user needs read permission for them until the
     /// request ends.
     pub(super) reads: RefCell<Vec<KeyRange>>,
@@ -85,7 +85,7 @@ impl Api {
     /// An unauthenticated client may only make the calls that need no login.
     ///
     /// For a user, success also enables the request's writes: see `authorize_user`.
-    pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
+    pub async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
         let is_unmapped = needs.is_unmapped;
         let result = match caller {
             Caller::Trusted => Ok(()),
@@ -121,17 +121,13 @@ impl Api {
     }
 
     /// Authorizes a request that has a single need.
-    pub(crate) fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = ApiResult> {
+    pub fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = ApiResult> {
         self.authorize(caller, Needs::of(need))
     }
 
     /// Returns the parts of `prefix` that the client may list, as sorted and disjoint prefixes.
     /// Fails if there are none. A user must be allowed to read the whole prefix.
-    pub(crate) async fn readable_under(
-        &self,
-        caller: &Caller,
-        prefix: &[u8],
-    ) -> ApiResult<Vec<Bytes>> {
+    pub async fn readable_under(&self, caller: &Caller, prefix: &[u8]) -> ApiResult<Vec<Bytes>> {
         if let Caller::Access(grant) = caller {
             let readable = grant.rights.readable_under(prefix);
             if !readable.is_empty() {
@@ -145,13 +141,8 @@ impl Api {
 
     /// Authorizes a put including its value, for handlers that read the value after they have
     /// authorized the key.
-    pub(crate) async fn authorize_put(
-        &self,
-        caller: &Caller,
-        key: &[u8],
-        value: &[u8],
-    ) -> ApiResult {
-        let needs = key_rules::put_needs(key, value);
+    pub async fn authorize_put(&self, caller: &Caller, key: &[u8], value: &[u8]) -> ApiResult {
+        let needs = self.guarded_keys.put_needs(key, value);
         self.authorize(caller, needs).await
     }
 
@@ -180,8 +171,8 @@ impl Api {
             let (_, access) = group[0];
             let ids = group.iter().map(|&(id, _)| id).collect();
             let is_denied = |key: &Bytes| {
-                let need = lease_key_need(key.clone(), access);
-                !allows(&need) || key_rules::writes_reserved(&need)
+                let need = self.lease_key_need(key.clone(), access);
+                !allows(&need) || self.writes_reserved(&need)
             };
 
             // The check for a read may use this board's local data. The check for a write needs the
@@ -191,22 +182,30 @@ impl Api {
             // gets here.
             let search = Box::pin(self.member.leases().find_key(ids, serializable, &is_denied));
             if let Some(key) = search.await? {
-                return Ok(Some(lease_key_need(key, access)));
+                return Ok(Some(self.lease_key_need(key, access)));
             }
         }
         Ok(None)
     }
-}
 
-fn lease_key_need(key: Bytes, access: LeaseAccess) -> Need {
-    match access {
-        LeaseAccess::Read => Need::Read(KeyRange::single(key)),
-        LeaseAccess::Write => Need::Write(KeyRange::single(key_rules::governing_key(key))),
+    fn lease_key_need(&self, key: Bytes, access: LeaseAccess) -> Need {
+        match (access, self.guarded_keys.rules_for_key(&key)) {
+            (LeaseAccess::Read, _) => Need::Read(KeyRange::single(key)),
+            (LeaseAccess::Write, None) => Need::Write(KeyRange::single(key)),
+            (LeaseAccess::Write, Some(rules)) => {
+                Need::Write(KeyRange::single(rules.governing_key(key)))
+            }
+        }
+    }
+
+    fn writes_reserved(&self, need: &Need) -> bool {
+        let Need::Write(range) = need else { return false };
+        self.guarded_keys.rules_for_key(&range.key).is_some_and(|rules| rules.is_reserved(range))
     }
 }
 
 /// Describes a key range for error messages.
-pub(crate) fn describe_range(range: &KeyRange) -> String {
+pub fn describe_range(range: &KeyRange) -> String {
     let quote = |key: &[u8]| format!("{:?}", String::from_utf8_lossy(key));
     let first = quote(&range.key);
 

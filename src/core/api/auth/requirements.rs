@@ -8,26 +8,26 @@ use solder_cluster::auth::Need;
 
 /// All permissions that one request needs.
 #[derive(Debug, Default)]
-pub(crate) struct Needs {
+pub struct Needs {
     /// The individual permissions, such as reading a range. The client must have all of them.
-    pub(crate) needs: Vec<Need>,
+    pub needs: Vec<Need>,
     /// Leases whose keys the request reads or writes.
-    pub(crate) leases: Vec<(LeaseId, LeaseAccess)>,
-    pub(crate) user_rule: UserRule,
+    pub leases: Vec<(LeaseId, LeaseAccess)>,
+    pub user_rule: UserRule,
     /// The request stores data. Limited access tokens (read-only, or restricted to a prefix) may
     /// not do that once 90% of the store's quota is used.
-    pub(crate) uses_quota: bool,
-    /// The request writes a value that exceeds the length limit of its key. The limit applies only
-    /// to limited access tokens.
-    pub(crate) has_oversized_value: bool,
+    pub uses_quota: bool,
+    /// Describes the length limit that one of the request's values exceeds. Such a limit applies
+    /// only to limited access tokens.
+    pub exceeded_limit: Option<String>,
     /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the
     /// code `Unknown`.
-    pub(crate) is_unmapped: bool,
+    pub is_unmapped: bool,
 }
 
 /// What a request does to the keys that are attached to a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeaseAccess {
+pub enum LeaseAccess {
     Read,
     /// The request can affect when the keys are deleted, for example by ending the lease.
     Write,
@@ -35,7 +35,7 @@ pub(crate) enum LeaseAccess {
 
 /// The requirement for etcd users, where it differs from the requirement for access tokens.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) enum UserRule {
+pub enum UserRule {
     /// The user's roles must cover `Needs::needs` and the keys of `Needs::leases`.
     #[default]
     SameAsTokens,
@@ -54,17 +54,22 @@ pub(crate) enum UserRule {
 }
 
 impl Needs {
-    pub(crate) fn of(need: Need) -> Needs {
+    pub fn of(need: Need) -> Needs {
         Needs { needs: vec![need], ..Needs::default() }
     }
 
     /// For calls that only operators may make.
-    pub(crate) fn manage() -> Needs {
+    pub fn manage() -> Needs {
         Needs::of(Need::Admin).for_users(UserRule::RootRole)
     }
 
     pub(crate) fn read(key: &Bytes, range_end: &Bytes) -> Needs {
         Needs::of(Need::Read(KeyRange { key: key.clone(), range_end: range_end.clone() }))
+    }
+
+    /// For a put of a key that has no rules.
+    pub(crate) fn put(key: &[u8]) -> Needs {
+        Needs::of(Need::Write(KeyRange::single(key))).using_quota()
     }
 
     pub(crate) fn and(mut self, need: Need) -> Needs {
@@ -81,7 +86,7 @@ impl Needs {
         self
     }
 
-    pub(crate) fn for_users(self, user_rule: UserRule) -> Needs {
+    pub fn for_users(self, user_rule: UserRule) -> Needs {
         Needs { user_rule, ..self }
     }
 
@@ -99,7 +104,7 @@ impl Needs {
         self.needs.extend(part.needs);
         self.leases.extend(part.leases);
         self.uses_quota |= part.uses_quota;
-        self.has_oversized_value |= part.has_oversized_value;
+        self.exceeded_limit = self.exceeded_limit.or(part.exceeded_limit);
         self
     }
 }

@@ -6,8 +6,8 @@ use solder_cluster::auth::{Need, Rights};
 
 use super::permission::AccessGrant;
 use super::requirements::Needs;
+use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
-use crate::{Api, key_rules};
 
 impl Api {
     /// Authorizes a request that carries an access token. A token without limits may do everything.
@@ -16,8 +16,7 @@ impl Api {
     /// 1. The request respects the limits on value sizes and on the quota (`check_token_limits`).
     /// 2. The token's rights allow every need, including those for the keys of the request's
     ///    leases. A request that declares no need at all is denied.
-    /// 3. The request writes no reserved key. Those are the outputs' limits, and the keys in which
-    ///    boards report on their devices.
+    /// 3. The request writes no key that an extension reserves, such as an output's limit.
     /// 4. A token for switching devices commands only the devices that are meant for it.
     pub(super) async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
         // A client can send its headers, and the request itself only after the revocation.
@@ -39,21 +38,16 @@ impl Api {
             return Err(ApiError::denied(name, &grant.rights, unmet_need));
         }
 
-        key_rules::check_reserved(self, &format!("access token {name}"), &needs).await?;
-
-        if grant.rights.switches_devices() {
-            // Boxed, because it reads devices, and this future is part of every request's future.
-            Box::pin(key_rules::check_switchable(self, name, &grant.rights, &needs)).await?;
-        }
-        Ok(())
+        self.check_reserved(&format!("access token {name}"), &needs).await?;
+        self.check_switching(name, &grant.rights, &needs).await
     }
 
     /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is
     /// reserved for other clients, and some keys limit the size of their values.
     fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> ApiResult {
         let name = grant.credential.token_name();
-        if needs.has_oversized_value {
-            let reason = key_rules::explain_oversized(name);
+        if let Some(limit) = &needs.exceeded_limit {
+            let reason = format!("access token {name} may write {limit}");
             return Err(ApiError::from(AuthError::Denied).because(reason));
         }
 

@@ -12,8 +12,8 @@ use solder_cluster::auth::Need;
 
 use super::permission::{UserSession, describe_range};
 use super::requirements::{LeaseAccess, Needs, UserRule};
+use crate::Api;
 use crate::codec::{ApiError, ApiResult};
-use crate::{Api, key_rules};
 
 impl Api {
     /// Authorizes a user's request against the users and roles that this board currently knows:
@@ -39,7 +39,7 @@ impl Api {
 
         if !is_root {
             let writer = format!("user {}", user.login.user);
-            key_rules::check_reserved(self, &writer, &needs.needs).await?;
+            self.check_reserved(&writer, &needs.needs).await?;
         }
 
         for need in needs.needs {

@@ -15,7 +15,6 @@ use solder_cluster::auth::{Rights, Scope};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
 use crate::codec::text::bad_request;
-use crate::{key_rules, key_writes};
 
 /// How often to ask whether the leader has found out which boards are unreachable.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,8 +54,10 @@ async fn create(
         return Err(ApiError::new(Code::InvalidArgument, reason).into());
     }
 
+    api.check_switching(name, &rights, &[]).await?;
+
     // The new token must not adopt the waiting commands of an expired token with its name.
-    key_writes::withdraw_revoked_commands(api).await?;
+    api.withdraw_revoked().await?;
 
     let created = api.member.auth().create_token(name, rights, ttl_s).await?;
     Ok(rpc::AccessNewResponse {
@@ -109,7 +110,7 @@ impl UnaryHandler for rpc::AccessEndRequest {
         }
 
         api.member.auth().revoke_token(name).await.map_err(ApiError::from_write)?;
-        let withdrawn = key_writes::withdraw_revoked_commands(api).await;
+        let withdrawn = api.withdraw_revoked().await;
         withdrawn.map_err(|error| failed_after_revocation(name, error.into()))?;
 
         // List the wires only after the revocation, so that the token cannot create another wire in
@@ -117,7 +118,11 @@ impl UnaryHandler for rpc::AccessEndRequest {
         let mut wires = Vec::new();
         if !rights.is_unrestricted() {
             for prefix in rights.write_prefixes() {
-                let listed = key_rules::automations_under(api, prefix).await;
+                let writable = KeyRange::prefix(prefix);
+                let Some((rules, range)) = api.guarded_keys.rules_for_range(&writable) else {
+                    continue;
+                };
+                let listed = rules.automations_in(api, range).await;
                 wires.extend(listed.map_err(|error| failed_after_revocation(name, error))?);
             }
         }

@@ -16,7 +16,7 @@ use super::{
     Api, ApiError, Caller, HandlerError, HandlerResult, LeaseAccess, Need, Needs, RawUnaryHandler,
     Responder, UnaryHandler, UserRule, convert,
 };
-use crate::key_rules;
+use crate::key_rules::GuardedKeys;
 
 impl RawUnaryHandler for rpc::RangeRequest {
     fn needs(&self) -> Needs {
@@ -47,8 +47,12 @@ impl RawUnaryHandler for rpc::RangeRequest {
 
 impl RawUnaryHandler for rpc::PutRequest {
     fn needs(&self) -> Needs {
+        self.needs_under(&GuardedKeys::default())
+    }
+
+    fn needs_under(&self, keys: &GuardedKeys) -> Needs {
         let needs =
-            key_rules::put_needs(&self.key, &self.value).with_lease(self.lease, LeaseAccess::Write);
+            keys.put_needs(&self.key, &self.value).with_lease(self.lease, LeaseAccess::Write);
 
         if self.prev_kv { needs.and(Need::Read(KeyRange::single(self.key.clone()))) } else { needs }
     }
@@ -115,15 +119,19 @@ impl RawUnaryHandler for rpc::DeleteRangeRequest {
 }
 
 impl RawUnaryHandler for rpc::TxnRequest {
+    fn needs(&self) -> Needs {
+        self.needs_under(&GuardedKeys::default())
+    }
+
     /// Requires the permissions for both branches, whatever the comparisons yield. An empty
     /// transaction still needs a valid credential, because its response reveals the revision.
-    fn needs(&self) -> Needs {
+    fn needs_under(&self, keys: &GuardedKeys) -> Needs {
         let mut needs = Needs::of(Need::Authenticated);
         for compare in &self.compare {
             needs = needs.merge(Needs::read(&compare.key, &compare.range_end));
         }
         for op in self.success.iter().chain(&self.failure) {
-            needs = needs.merge(op_needs(op));
+            needs = needs.merge(op_needs(op, keys));
         }
         needs
     }
@@ -169,13 +177,13 @@ fn has_only_ranges(txn: &rpc::TxnRequest, test: fn(&rpc::RangeRequest) -> bool) 
     has_ops && ops.all(|op| matches!(op, RequestOp::Range(range) if test(range)))
 }
 
-fn op_needs(op: &RequestOp) -> Needs {
+fn op_needs(op: &RequestOp, keys: &GuardedKeys) -> Needs {
     match op {
         RequestOp::None => Needs::default(),
         RequestOp::Range(range) => range.needs(),
-        RequestOp::Put(put) => put.needs(),
+        RequestOp::Put(put) => put.needs_under(keys),
         RequestOp::DeleteRange(delete) => delete.needs(),
-        RequestOp::Txn(txn) => txn.needs(),
+        RequestOp::Txn(txn) => txn.needs_under(keys),
     }
 }
 

@@ -43,13 +43,15 @@ pub(crate) use self::maintenance::HashCache;
 pub(crate) use self::queue::WaiterLimit;
 pub(crate) use self::relay::serve_relayed;
 pub(crate) use self::size::check as check_size;
+pub(crate) use self::watch::WatchLimit;
 pub use self::watch::watches_max;
-pub(crate) use self::watch::{WatchLimit, next_message, next_while_connected};
+pub use self::watch::{next_message, next_while_connected};
 use crate::Api;
 use crate::auth::{Caller, LeaseAccess, Needs, UserRule};
 use crate::codec::{
     ApiError, ApiResult, Code, HandlerError, HandlerResult, Responder, StreamingCall,
 };
+use crate::key_rules::GuardedKeys;
 
 /// The handler of a unary call.
 trait UnaryHandler: Call {
@@ -66,6 +68,11 @@ trait UnaryHandler: Call {
 /// involves a long wait.
 trait RawUnaryHandler: Call {
     fn needs(&self) -> Needs;
+
+    /// Like `needs`, but applies an extension's rules to the keys that the request puts.
+    fn needs_under(&self, _: &GuardedKeys) -> Needs {
+        self.needs()
+    }
 
     async fn serve(
         self,
@@ -102,7 +109,7 @@ trait StreamHandler: StreamCall + 'static {
 }
 
 /// One entry of the routing table `CALLS`.
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     pub(crate) target: Target,
     /// An alias for the call's path, from earlier versions of etcd.
     alias: Option<&'static str>,
@@ -280,7 +287,7 @@ static CALLS: &[Endpoint] = &[
 ];
 
 /// Finds a call by its HTTP path, such as `/v3/kv/range`.
-pub(crate) fn find(path: &str) -> Option<&'static Endpoint> {
+pub fn find(path: &str) -> Option<&'static Endpoint> {
     CALLS.iter().find(|endpoint| endpoint.target.path == path || endpoint.alias == Some(path))
 }
 

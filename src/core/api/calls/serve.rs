@@ -27,7 +27,7 @@ pub(super) async fn handle_unary<C: RawUnaryHandler>(
     // Free the body now, because the call may wait for a long time.
     drop(body);
 
-    let result = match api.authorize_with(caller, || request.needs()).await {
+    let result = match api.authorize_with(caller, || request.needs_under(&api.guarded_keys)).await {
         Ok(()) => request.serve(api, caller, responder).await,
         Err(error) => Err(error.into()),
     };
@@ -51,7 +51,7 @@ struct PendingCall<'a> {
 
 impl Api {
     /// Serves a call as JSON, over HTTP or a WebSocket.
-    pub(crate) async fn serve_call(
+    pub async fn serve_call(
         &self,
         endpoint: &'static Endpoint,
         caller: &Caller,

@@ -14,7 +14,7 @@ use crate::Api;
 
 /// The deadline and the leader requirement from a request's headers.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Deadline {
+pub struct Deadline {
     /// The client would rather try another member than use one without a leader.
     pub(crate) requires_leader: bool,
     expires_at: Option<Instant>,

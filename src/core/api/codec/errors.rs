@@ -14,30 +14,30 @@ use solder_http::{BodyError, Closed};
 const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 
 /// HTTP status codes.
-pub(crate) mod status {
-    pub(crate) const OK: u16 = 200;
-    pub(crate) const ACCEPTED: u16 = 202;
-    pub(crate) const CREATED: u16 = 201;
-    pub(crate) const MOVED_PERMANENTLY: u16 = 301;
-    pub(crate) const NOT_MODIFIED: u16 = 304;
-    pub(crate) const BAD_REQUEST: u16 = 400;
-    pub(crate) const UNAUTHORIZED: u16 = 401;
-    pub(crate) const FORBIDDEN: u16 = 403;
-    pub(crate) const NOT_FOUND: u16 = 404;
-    pub(crate) const METHOD_NOT_ALLOWED: u16 = 405;
-    pub(crate) const PRECONDITION_FAILED: u16 = 412;
-    pub(crate) const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
+pub mod status {
+    pub const OK: u16 = 200;
+    pub const ACCEPTED: u16 = 202;
+    pub const CREATED: u16 = 201;
+    pub const MOVED_PERMANENTLY: u16 = 301;
+    pub const NOT_MODIFIED: u16 = 304;
+    pub const BAD_REQUEST: u16 = 400;
+    pub const UNAUTHORIZED: u16 = 401;
+    pub const FORBIDDEN: u16 = 403;
+    pub const NOT_FOUND: u16 = 404;
+    pub const METHOD_NOT_ALLOWED: u16 = 405;
+    pub const PRECONDITION_FAILED: u16 = 412;
+    pub const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
     pub(super) const TOO_MANY_REQUESTS: u16 = 429;
     pub(super) const CLIENT_CLOSED_REQUEST: u16 = 499;
     pub(super) const INTERNAL_SERVER_ERROR: u16 = 500;
     pub(super) const NOT_IMPLEMENTED: u16 = 501;
-    pub(crate) const UNAVAILABLE: u16 = 503;
+    pub const UNAVAILABLE: u16 = 503;
     pub(super) const GATEWAY_TIMEOUT: u16 = 504;
 }
 
 /// gRPC's codes. They display as in the label `grpc_code` of etcd's metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-pub(crate) enum Code {
+pub enum Code {
     #[display("OK")]
     Ok = 0,
     Canceled = 1,
@@ -76,7 +76,7 @@ impl Code {
     ];
 
     /// Returns the HTTP status, as grpc-gateway's `HTTPStatusFromCode` does.
-    pub(crate) fn status(self) -> u16 {
+    pub fn status(self) -> u16 {
         match self {
             Code::Ok => status::OK,
             Code::Canceled => status::CLIENT_CLOSED_REQUEST,
@@ -101,11 +101,11 @@ impl Code {
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref, derive_more::DerefMut)]
 #[deref(forward)]
 #[deref_mut(forward)]
-pub(crate) struct ApiError(Box<Details>);
+pub struct ApiError(Box<Details>);
 
 /// The fields of an [`ApiError`], which dereferences to this type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Details {
+pub struct Details {
     pub(crate) code: Code,
     /// etcd's message, if etcd has one for this error. Clients match on it.
     pub(crate) message: Cow<'static, str>,
@@ -119,7 +119,7 @@ pub(crate) struct Details {
 }
 
 impl ApiError {
-    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
+    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
         ApiError(Box::new(Details {
             code,
             message: message.into(),
@@ -193,7 +193,7 @@ impl ApiError {
     }
 
     /// Adds an explanation for people: the cause and the fix.
-    pub(crate) fn because(self, reason: impl Into<String>) -> ApiError {
+    pub fn because(self, reason: impl Into<String>) -> ApiError {
         self.with_explanation(Some(reason.into()))
     }
 
@@ -209,7 +209,7 @@ impl ApiError {
 
     /// Converts the error of a write. Unlike a read, a write that timed out may still take effect,
     /// so etcd reports the two timeouts differently.
-    pub(crate) fn from_write(error: Error) -> ApiError {
+    pub fn from_write(error: Error) -> ApiError {
         match error {
             Error::Timeout => ApiError::new(Code::DeadlineExceeded, "context deadline exceeded"),
             error => error.into(),
@@ -246,7 +246,7 @@ impl ApiError {
     }
 
     /// The message and its explanation in one line.
-    pub(crate) fn text(&self) -> Cow<'_, str> {
+    pub fn text(&self) -> Cow<'_, str> {
         match &self.explanation {
             Some(reason) => append_reason(&self.message, reason).into(),
             None => Cow::Borrowed(&self.message),
@@ -413,13 +413,13 @@ impl From<ParseError> for ApiError {
 /// Why a handler failed: an API error to send to the client, or a connection that is closed or has
 /// to be closed.
 #[derive(Debug)]
-pub(crate) enum HandlerError {
+pub enum HandlerError {
     Api(ApiError),
     Closed,
 }
 
-pub(crate) type ApiResult<T = ()> = Result<T, ApiError>;
-pub(crate) type HandlerResult<T = ()> = Result<T, HandlerError>;
+pub type ApiResult<T = ()> = Result<T, ApiError>;
+pub type HandlerResult<T = ()> = Result<T, HandlerError>;
 
 impl HandlerError {
     /// Converts a failure to read the response of a write that was already applied. The code

@@ -61,14 +61,14 @@ impl ApiError {
         ApiError::new(Code::Unavailable, "too many requests have large bodies: try again later")
     }
 
-    pub(crate) fn bad_escape() -> ApiError {
+    pub fn bad_escape() -> ApiError {
         ApiError::new(
             Code::InvalidArgument,
             "the path contains a % that is not followed by two hex digits",
         )
     }
 
-    pub(crate) fn bad_revision() -> ApiError {
+    pub fn bad_revision() -> ApiError {
         ApiError::new(Code::InvalidArgument, "rev must be a revision number")
     }
 
@@ -107,7 +107,7 @@ impl ApiError {
         )
     }
 
-    pub(crate) fn stopped() -> ApiError {
+    pub fn stopped() -> ApiError {
         ApiError::new(Code::Unavailable, "etcdserver: server stopped")
     }
 

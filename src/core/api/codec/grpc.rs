@@ -48,7 +48,7 @@ static RESPONSE_HEADERS: [Header; 1] = [Header::from_static("content-type", "app
 static OK_TRAILERS: [Header; 1] = [Header::from_static("grpc-status", "0")];
 
 /// One gRPC call: reads request messages, and writes response messages and the status.
-pub(crate) struct GrpcCall<'s> {
+pub struct GrpcCall<'s> {
     pub(crate) stream: &'s mut Stream,
     /// The largest message that is accepted.
     bytes_max: usize,

@@ -6,17 +6,17 @@ mod errors;
 mod fixed_errors;
 #[cfg(feature = "grpc")]
 mod grpc;
-pub(crate) mod prometheus;
-pub(crate) mod query;
+pub mod prometheus;
+pub mod query;
 mod responder;
 mod shared_timer;
 mod streaming;
-pub(crate) mod text;
+pub mod text;
 
-pub(crate) use self::deadline::Deadline;
-pub(crate) use self::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
+pub use self::deadline::Deadline;
+pub use self::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 #[cfg(feature = "grpc")]
-pub(crate) use self::grpc::GrpcCall;
-pub(crate) use self::responder::{Interruption, Responder, send_error, send_error_with};
-pub(crate) use self::shared_timer::SharedTimer;
-pub(crate) use self::streaming::{StreamingCall, UNBUFFERED};
+pub use self::grpc::GrpcCall;
+pub use self::responder::{Interruption, Responder, send_error, send_error_with};
+pub use self::shared_timer::SharedTimer;
+pub use self::streaming::{StreamingCall, UNBUFFERED};

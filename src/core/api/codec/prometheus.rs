@@ -14,18 +14,19 @@ use std::time::Duration;
 use solder_base::types::Histogram;
 
 /// A response body in the Prometheus text format.
-pub(crate) struct MetricsWriter(pub(crate) String);
+pub struct MetricsWriter(pub(crate) String);
 
 const INFALLIBLE: &str = "writing to a String cannot fail";
 
 /// Writes a list of metrics, each given as `kind "name" = value, "help";`. `kind` is a method of
 /// [`MetricsWriter`], such as `gauge` or `counters`.
+#[macro_export]
 macro_rules! metrics {
     ($writer:ident, $($kind:ident $name:literal = $value:expr, $help:literal;)*) => {
         $($writer.$kind($name, $help, $value);)*
     };
 }
-pub(crate) use metrics;
+pub use metrics;
 
 impl MetricsWriter {
     /// Writes a metric that has one sample and no labels.
@@ -39,11 +40,11 @@ impl MetricsWriter {
         writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(INFALLIBLE);
     }
 
-    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+    pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.single(name, "gauge", help, value);
     }
 
-    pub(crate) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+    pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
         self.single(name, "counter", help, value);
     }
 
@@ -94,7 +95,7 @@ impl MetricsWriter {
         }
     }
 
-    pub(crate) fn gauges(
+    pub fn gauges(
         &mut self,
         name: &str,
         help: &str,
@@ -116,7 +117,7 @@ impl MetricsWriter {
 }
 
 /// Escapes the value of a label.
-pub(crate) fn escape(label: &str) -> String {
+pub fn escape(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 

@@ -7,20 +7,20 @@ use super::errors::{ApiError, ApiResult};
 
 /// The decoded names and values of the parameters, in order. A name may occur more than once.
 #[derive(Debug)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    pub(crate) fn first(&self, name: &str) -> Option<&str> {
+    pub fn first(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or
     /// `no`. Fails if the value is not a boolean.
-    pub(crate) fn flag(&self, name: &str) -> ApiResult<bool> {
+    pub fn flag(&self, name: &str) -> ApiResult<bool> {
         match self.first(name) {
             None => Ok(false),
             Some("") => Ok(true),
@@ -32,20 +32,20 @@ impl Query {
 }
 
 /// Parses a query. If any parameter cannot be decoded, the whole query is ignored.
-pub(crate) fn parse_lenient(query: Option<&str>) -> Query {
+pub fn parse_lenient(query: Option<&str>) -> Query {
     let pairs = query.and_then(|query| decode_query(query).ok());
     Query(pairs.unwrap_or_default())
 }
 
 /// Parses a query, and rejects parameters that cannot be decoded.
-pub(crate) fn parse(query: Option<&str>) -> ApiResult<Query> {
+pub fn parse(query: Option<&str>) -> ApiResult<Query> {
     let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::bad_escape())?;
     Ok(Query(pairs))
 }
 
 /// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the
 /// typo `?tll=10s` were ignored, the value would never expire.
-pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
+pub fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
     let Query(pairs) = parse(query)?;
 
     for (name, _) in &pairs {

@@ -36,7 +36,7 @@ pub(crate) const JSON_HEAD: ResponseHead<'static> = ResponseHead {
 };
 
 /// The writer of a unary response, for any transport.
-pub(crate) struct Responder<'w, 'x> {
+pub struct Responder<'w, 'x> {
     /// The encoded part of the response that has not been sent yet.
     pub(crate) out: Vec<u8>,
     /// The client's timeout and leader requirement, for calls that wait.
@@ -56,7 +56,7 @@ enum UnaryTransport<'w, 'x> {
 
 /// Why a waiting call can stop waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Interruption {
+pub enum Interruption {
     /// The client has disconnected.
     Disconnect,
     /// The server is shutting down, so the client has to retry on another member.
@@ -268,10 +268,7 @@ fn decode_within<M, E: Into<ApiError>>(
 }
 
 /// Sends the JSON error response of a unary call.
-pub(crate) async fn send_error(
-    exchange: &mut Exchange<'_>,
-    error: &ApiError,
-) -> Result<(), Closed> {
+pub async fn send_error(exchange: &mut Exchange<'_>, error: &ApiError) -> Result<(), Closed> {
     // etcd's gateway repeats the message of an authentication error in this header.
     let challenge = [("WWW-Authenticate", &*error.message)];
     let headers = if error.code == Code::Unauthenticated { &challenge[..] } else { &[] };
@@ -281,7 +278,7 @@ pub(crate) async fn send_error(
 
 /// Sends an error response with the route's own `head` and `body`. The status and `Retry-After`
 /// come from `error`.
-pub(crate) async fn send_error_with(
+pub async fn send_error_with(
     exchange: &mut Exchange<'_>,
     error: &ApiError,
     head: ResponseHead<'_>,

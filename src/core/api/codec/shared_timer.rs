@@ -18,7 +18,7 @@ use slab::Slab;
 const PERIOD: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
-pub(crate) struct SharedTimer {
+pub struct SharedTimer {
     current: RefCell<Option<Period>>,
 }
 

@@ -25,7 +25,7 @@ use super::responder::{JSON_HEAD, decode_bounded, send_error_with};
 const NOT_JSON: &str = "a gRPC client never receives JSON";
 
 /// Stops nginx from buffering the messages.
-pub(crate) const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");
+pub const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");
 
 const STREAM_HEAD: ResponseHead<'static> = ResponseHead {
     headers: &[("Grpc-Metadata-Content-Type", "application/grpc"), UNBUFFERED],
@@ -42,7 +42,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 const COALESCED_BYTES: usize = 2000;
 
 /// The request and response streams of one streaming call, on any transport.
-pub(crate) struct StreamingCall<'w, 'x> {
+pub struct StreamingCall<'w, 'x> {
     /// When the client's headers require the stream to end.
     pub(crate) deadline: Deadline,
     /// A response is partly sent, so no error can follow it. A handler that sends a message

@@ -9,43 +9,40 @@ use solder_http::{BodyError, Closed, Exchange, ResponseHead};
 use crate::Api;
 use crate::codec::{ApiError, Code, HandlerError, HandlerResult, send_error_with, status};
 
-pub(crate) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
-pub(crate) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
+pub const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
+pub const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
 
 /// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
-pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
+pub const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum size of a request body: the longest editable value, escaped as JSON (`\u0000` takes
 /// six bytes), plus space for the other fields.
 const BODY_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX + 4096;
 
 /// Returns an `InvalidArgument` error.
-pub(crate) fn bad_request(reason: impl Display) -> ApiError {
+pub fn bad_request(reason: impl Display) -> ApiError {
     ApiError::new(Code::InvalidArgument, reason.to_string())
 }
 
 /// Returns a `NotFound` error.
-pub(crate) fn missing(reason: impl Display) -> ApiError {
+pub fn missing(reason: impl Display) -> ApiError {
     ApiError::new(Code::NotFound, reason.to_string())
 }
 
 /// Quotes a word if necessary, so that the user can paste a suggested command into a shell.
-pub(crate) fn shell_word(word: &str) -> String {
+pub fn shell_word(word: &str) -> String {
     let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/-_.".contains(c));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// Reads the request body, which must be text.
-pub(crate) async fn read_text(
-    exchange: &mut Exchange<'_>,
-    bytes_max: usize,
-) -> HandlerResult<String> {
+pub async fn read_text(exchange: &mut Exchange<'_>, bytes_max: usize) -> HandlerResult<String> {
     let body = exchange.body(bytes_max).await?;
     String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text").into())
 }
 
 /// Reads the request body, which must be one JSON object.
-pub(crate) async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
+pub async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
     let body = match exchange.body(BODY_BYTES_MAX).await {
         Ok(body) => body,
         Err(BodyError::Closed) => return Err(HandlerError::Closed),
@@ -59,42 +56,42 @@ pub(crate) async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Valu
 }
 
 /// The head of a successful JSON response outside of etcd's calls.
-pub(crate) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> ResponseHead<'a> {
+pub const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> ResponseHead<'a> {
     ResponseHead { status: status::OK, content_type: "application/json", headers }
 }
 
 /// Sends JSON that must not be cached.
-pub(crate) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> HandlerResult {
+pub async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> HandlerResult {
     let body = json.to_string();
     exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), body.as_bytes()).await?;
     Ok(())
 }
 
 /// Encodes `value` without building a [`Value`], which would take several times the memory.
-pub(crate) fn json_text(value: &impl Serialize) -> String {
+pub fn json_text(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("the maps of a response have string keys")
 }
 
 /// Sends JSON with a final line break, for users of curl.
-pub(crate) async fn send_json_line(exchange: &mut Exchange<'_>, mut json: String) -> HandlerResult {
+pub async fn send_json_line(exchange: &mut Exchange<'_>, mut json: String) -> HandlerResult {
     json.push('\n');
     Ok(exchange.reply(json_head(&[NO_SNIFF]), json.as_bytes()).await?)
 }
 
 /// Sends a confirmation with a final line break.
-pub(crate) async fn send_line(exchange: &mut Exchange<'_>, mut text: String) -> HandlerResult {
+pub async fn send_line(exchange: &mut Exchange<'_>, mut text: String) -> HandlerResult {
     text.push('\n');
     Ok(exchange.reply(text_head(status::OK), text.as_bytes()).await?)
 }
 
 /// The head of a plain-text response.
-pub(crate) fn text_head(status: u16) -> ResponseHead<'static> {
+pub fn text_head(status: u16) -> ResponseHead<'static> {
     ResponseHead { status, content_type: "text/plain; charset=utf-8", headers: &[NO_SNIFF] }
 }
 
 /// Sends the error in `result`, if any, as one line of text. Adds the cause if it is known, such as
 /// a missing leader or a full disk.
-pub(crate) async fn send_if_error(
+pub async fn send_if_error(
     api: &Api,
     result: HandlerResult,
     exchange: &mut Exchange<'_>,
@@ -110,7 +107,7 @@ pub(crate) async fn send_if_error(
     }
 }
 
-pub(crate) async fn not_found(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub async fn not_found(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     exchange.reply(text_head(status::NOT_FOUND), b"404 page not found\n").await
 }
 
@@ -123,10 +120,7 @@ pub(crate) async fn v2_not_found(exchange: &mut Exchange<'_>) -> Result<(), Clos
     exchange.reply(text_head(status::NOT_FOUND), body.as_bytes()).await
 }
 
-pub(crate) async fn method_not_allowed(
-    exchange: &mut Exchange<'_>,
-    allow: &str,
-) -> Result<(), Closed> {
+pub async fn method_not_allowed(exchange: &mut Exchange<'_>, allow: &str) -> Result<(), Closed> {
     let head = ResponseHead {
         headers: &[("Allow", allow), NO_SNIFF],
         ..text_head(status::METHOD_NOT_ALLOWED)

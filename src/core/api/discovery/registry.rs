@@ -5,10 +5,10 @@
 //! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and
 //! so on for the members in the order of registration.
 
+use solder_base::types::txn::put;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
 };
-use solder_device_logic::txn::put;
 use solder_mvcc::store::RevRecord;
 
 use super::path::{SIZE_PATH, is_id};

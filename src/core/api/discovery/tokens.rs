@@ -4,11 +4,10 @@
 use std::time::Instant;
 
 use solder_base::input::Url;
+use solder_base::types::txn::put;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits,
 };
-use solder_cluster::board;
-use solder_device_logic::txn::put;
 
 use super::{
     Api, ApiError, ApiResult, Caller, Closed, Exchange, FORM_BYTES_MAX, Token, query, status,
@@ -55,7 +54,7 @@ async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<S
             .map_err(ApiError::token_rate_limited)?;
     }
 
-    let token = Token::new(board::random_secret());
+    let token = Token::new(solder_base::secret::random_secret());
     let lease = api.grant_lease(limits::DISCOVERY_TTL_S).await?;
     if let Err(error) = store_token(api, &token, size, lease).await {
         // If the lease cannot be revoked now, it expires.

@@ -40,7 +40,7 @@ pub(super) struct ListMemory {
 }
 
 /// The only copy of a list. It is freed when its last reader has finished.
-pub(crate) struct SharedList {
+pub struct SharedList {
     list: List,
     built_at: Cell<Instant>,
     /// The time up to which the readers have kept the minimum speed.
@@ -117,12 +117,12 @@ impl ListMemory {
 }
 
 impl SharedList {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.list.body.memory_bytes() == 0
     }
 
     /// Like [`List::send`], but fails if the list is evicted.
-    pub(crate) async fn send(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    pub async fn send(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let evicted = returning(self.eviction.1.recv(), Err(Closed));
         or(Box::pin(self.list.send_pieces(exchange, Some(self))), evicted).await
     }

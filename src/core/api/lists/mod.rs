@@ -15,40 +15,67 @@ mod memory;
 mod queue;
 mod response;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use solder_cluster::auth::{Need, Rights};
 use solder_http::Exchange;
 
-pub(crate) use self::memory::SharedList;
+pub use self::memory::SharedList;
 use self::queue::BuildQueue;
-pub(crate) use self::response::{List, ListBody};
+pub use self::response::{List, ListBody};
 use crate::Api;
 use crate::auth::Caller;
 use crate::codec::{ApiResult, HandlerResult};
 use crate::pacer::Pacer;
 
 /// Each kind of list has its own queue and memory, so it never waits for another kind.
-#[derive(Clone, Copy)]
-pub(crate) enum ListKind {
-    /// The metrics, and the lists that cover all services.
-    Catalog,
-    /// The instances of one service.
-    Service,
-    /// What `solder status` shows.
-    Status,
-    Devices,
-    /// This board's devices, which `solder gpio` reads before it sends a command.
-    OwnDevices,
-    /// The events that fill an open web UI.
-    Events,
-    /// A search of the keys or their history, which can take seconds.
-    Search,
+#[derive(Clone, Copy, PartialEq)]
+pub struct ListKind {
+    name: &'static str,
+    pacing: Pacing,
 }
 
-/// The queues, indexed by [`ListKind`].
+#[derive(Clone, Copy, PartialEq)]
+enum Pacing {
+    Unpaced,
+    Shared,
+    Status,
+}
+
+impl ListKind {
+    /// The metrics, and the other lists that cover a whole catalog.
+    pub const CATALOG: ListKind = ListKind::paced("catalog");
+
+    /// What `solder status` shows.
+    pub(crate) const STATUS: ListKind = ListKind { name: "status", pacing: Pacing::Status };
+
+    /// Lists whose builds get a limited share of the main thread, together with the metrics.
+    pub const fn paced(name: &'static str) -> ListKind {
+        ListKind { name, pacing: Pacing::Shared }
+    }
+
+    pub const fn unpaced(name: &'static str) -> ListKind {
+        ListKind { name, pacing: Pacing::Unpaced }
+    }
+}
+
+/// The queue of each kind of list that has been requested.
 #[derive(Default)]
-pub(crate) struct ListQueues([BuildQueue; ListKind::Search as usize + 1]);
+pub(crate) struct ListQueues(RefCell<Vec<(ListKind, Rc<BuildQueue>)>>);
+
+impl ListQueues {
+    fn get(&self, kind: ListKind) -> Rc<BuildQueue> {
+        let mut queues = self.0.borrow_mut();
+        if let Some((_, queue)) = queues.iter().find(|(known, _)| *known == kind) {
+            return queue.clone();
+        }
+
+        let queue = Rc::<BuildQueue>::default();
+        queues.push((kind, queue.clone()));
+        queue
+    }
+}
 
 /// Everything in a request that a list may depend on.
 #[derive(PartialEq)]
@@ -70,7 +97,7 @@ enum Audience {
 
 impl Api {
     /// Responds with the list from `build`, or from the build of an equal request.
-    pub(crate) async fn send_list(
+    pub async fn send_list(
         &self,
         kind: ListKind,
         caller: &Caller,
@@ -82,7 +109,7 @@ impl Api {
     }
 
     /// Like [`Api::send_list`], but leaves the sending to the caller.
-    pub(crate) async fn share_list(
+    pub async fn share_list(
         &self,
         kind: ListKind,
         caller: &Caller,
@@ -95,23 +122,23 @@ impl Api {
             query: exchange.query().map(str::to_owned),
             accept: exchange.header("accept").map(<[u8]>::to_vec),
         };
-        self.lists.0[kind as usize].share(key, self.pacer_for(kind), Box::pin(build)).await
+        self.lists.get(kind).share(key, self.pacer_for(kind), Box::pin(build)).await
     }
 
     /// Builds a list that depends on more than the request, such as what a stream has already sent.
-    pub(crate) async fn build_list(
+    pub async fn build_list(
         &self,
         kind: ListKind,
         build: impl Future<Output = ApiResult<List>>,
     ) -> ApiResult<Rc<SharedList>> {
-        self.lists.0[kind as usize].build(self.pacer_for(kind), Box::pin(build)).await
+        self.lists.get(kind).build(self.pacer_for(kind), Box::pin(build)).await
     }
 
     fn pacer_for(&self, kind: ListKind) -> Option<&Pacer> {
-        match kind {
-            ListKind::Catalog | ListKind::Devices | ListKind::Events => Some(&self.pacer),
-            ListKind::Status => Some(&self.status_pacer),
-            ListKind::Service | ListKind::OwnDevices | ListKind::Search => None,
+        match kind.pacing {
+            Pacing::Shared => Some(&self.pacer),
+            Pacing::Status => Some(&self.status_pacer),
+            Pacing::Unpaced => None,
         }
     }
 

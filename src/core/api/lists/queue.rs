@@ -13,7 +13,7 @@ use futures_lite::FutureExt as _;
 use futures_lite::future::yield_now;
 use smol::lock::OnceCell;
 use solder_base::budget::{Budget, BudgetPermit};
-use solder_service_runtime::consul::Boxed;
+use solder_base::signal::Boxed;
 
 use super::memory::{ListMemory, SharedList};
 use super::{List, ListKey};

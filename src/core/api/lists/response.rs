@@ -3,8 +3,9 @@
 use std::future;
 
 use serde::Serialize;
+use solder_base::pieces::{Disconnected, Rows, Sink};
+use solder_base::signal::Boxed;
 use solder_http::{Closed, Exchange, ResponseHead};
-use solder_service_runtime::consul::{Boxed, Disconnected, Rows, Sink};
 
 use super::memory::{HELD_BYTES_MAX, SharedList};
 use crate::codec::text::{NO_SNIFF, NO_STORE, json_head, json_text};
@@ -14,21 +15,21 @@ use crate::codec::text::{NO_SNIFF, NO_STORE, json_head, json_text};
 const PIECE_BYTES: usize = 12 << 10;
 
 #[derive(PartialEq)]
-pub(crate) struct List {
+pub struct List {
     status: u16,
     content_type: String,
     headers: Vec<(String, String)>,
     pub(super) body: ListBody,
 }
 
-pub(crate) enum ListBody {
+pub enum ListBody {
     Encoded(Box<[u8]>),
     /// Encoded for each client, while it is sent.
     Rows(Box<dyn Rows>),
 }
 
 impl List {
-    pub(crate) fn new(head: ResponseHead<'_>, body: impl Into<ListBody>) -> List {
+    pub fn new(head: ResponseHead<'_>, body: impl Into<ListBody>) -> List {
         let headers = head.headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         List {
             status: head.status,
@@ -39,18 +40,22 @@ impl List {
     }
 
     /// JSON that must not be cached.
-    pub(crate) fn json(value: &impl Serialize) -> List {
-        List::new(json_head(&[NO_STORE, NO_SNIFF]), json_text(value))
+    pub fn json(value: &impl Serialize) -> List {
+        List::json_text(json_text(value))
+    }
+
+    pub(crate) fn json_text(json: String) -> List {
+        List::new(json_head(&[NO_STORE, NO_SNIFF]), json)
     }
 
     /// JSON with a final line break, for users of curl.
-    pub(crate) fn json_line(json: String) -> List {
+    pub fn json_line(json: String) -> List {
         List::new(json_head(&[NO_SNIFF]), json + "\n")
     }
 
     /// Encodes the rows once for all clients, unless the result is too large to hold. Consul repeats
     /// an instance's tags in each check, so a result can be many times larger than the catalog.
-    pub(crate) async fn encode_rows(mut self) -> List {
+    pub async fn encode_rows(mut self) -> List {
         let ListBody::Rows(rows) = &self.body else { return self };
 
         let mut buffer = BoundedBuffer(Vec::new());
@@ -63,7 +68,7 @@ impl List {
     }
 
     /// Sends the list as the whole response. If a stream has already started, appends the body to it.
-    pub(crate) async fn send(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    pub async fn send(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         Box::pin(self.send_pieces(exchange, None)).await
     }
 

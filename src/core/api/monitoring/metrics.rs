@@ -23,7 +23,7 @@ use crate::codec::{Code, status};
 use crate::lists::List;
 use crate::monitoring::Wear;
 use crate::monitoring::process::ProcessStats;
-use crate::{Api, SERVER_VERSION, devices};
+use crate::{Api, SERVER_VERSION};
 
 /// The value of etcd's `cluster_version` label, which omits the patch version.
 const CLUSTER_MINOR: &str = "3.5";
@@ -67,7 +67,9 @@ pub(crate) async fn build(
 
     page.calls(&api.counters);
     page.traffic(exchange.traffic());
-    devices::write_metrics(api, caller, &mut page).await;
+    for extension in &api.extensions {
+        extension.write_metrics(api, caller, &mut page).await;
+    }
 
     page.process();
     if let Some(wear) = api.wear.measure() {

@@ -23,15 +23,11 @@ use crate::auth::{Caller, authorization};
 use crate::board_calls::{self, BoardCall};
 use crate::codec::HandlerResult;
 use crate::codec::text::send_json;
-use crate::rest::singletons;
-use crate::routes::Route;
+use crate::routes::{Credentials, Route};
 use crate::status::TaskFailure;
 
 /// Keeps a board's commands, and its remote machines, to what fits on a screen.
 const LISTED_MAX: usize = 20;
-
-/// How much of a long description is certain to be announced.
-const DESCRIPTION_START_CHARS: usize = 32;
 
 /// How long to wait for another board. It is within a command's default timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,10 +56,8 @@ impl AnonymousMachines {
     pub(crate) fn record(&self, route: &Route, requester: &Requester<'_>) {
         // These routes need no credential in either mode.
         let is_open = route.is_discovery_route()
-            || matches!(
-                route,
-                Route::PublicWebUi(_) | Route::Redirect(_) | Route::V2Keys | Route::NotFound
-            );
+            || route.credentials() == Credentials::None
+            || matches!(route, Route::Redirect(_) | Route::V2Keys | Route::NotFound);
         if requester.peer().is_loopback() || is_open {
             return;
         }
@@ -107,25 +101,17 @@ pub(crate) async fn send_all(
 }
 
 pub(crate) async fn on_this_board(api: &Api) -> AnonymousClients {
-    let board = api.member.name();
-    let commands = running_commands(api).await;
-
-    // A package upgrade restarts every singleton except the holder.
-    let mut old_singletons = Vec::new();
-    for singleton in singletons::read(api).await.unwrap_or_default() {
-        let description = format!("singleton {} ", singleton.unit);
-        let start: String = description.chars().take(DESCRIPTION_START_CHARS).collect();
-        let is_announced = commands.iter().any(|found| found.description.starts_with(&start));
-        if singleton.is_held_by(&board) && !is_announced {
-            old_singletons.push(singleton.unit);
-        }
-    }
-
     let mut machines = Vec::from_iter(api.anonymous_machines.0.borrow().iter().copied());
     machines.retain(|address| !is_own_address(*address));
+    let mut clients =
+        AnonymousClients { board: api.member.name(), machines, ..AnonymousClients::default() };
 
-    let commands = describe_anonymous(commands).collect();
-    AnonymousClients { board, error: None, commands, old_singletons, machines }
+    let commands = running_commands(api).await;
+    for extension in &api.extensions {
+        extension.find_anonymous_clients(api, &commands, &mut clients).await;
+    }
+    clients.commands = describe_anonymous(commands).collect();
+    clients
 }
 
 /// Returns the commands on this board that authentication locks out. They cannot report that to the

@@ -30,7 +30,7 @@ use crate::status::{
 const POLL_MARGIN: Duration = Duration::from_millis(500);
 
 /// Replaces the other fixes, because a board that is refused for its version is not lost.
-const TOO_OLD_FIX: &str = "upgrade every board that runs Solder 0.3 or older";
+const TOO_OLD_FIX: &str = "upgrade every board that runs Solder 0.4 or older";
 
 /// The key that names the board that `solder demo` cuts off.
 const DEMO_KEY: &str = "demo/cut-off";
@@ -40,10 +40,10 @@ const DEMO_KEY_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The status of all boards at one point in time.
 #[derive(Default, PartialEq)]
-pub(crate) struct BoardsSnapshot {
+pub struct BoardsSnapshot {
     /// Sorted by ID.
-    pub(crate) boards: Vec<BoardStatus>,
-    pub(crate) cluster: ClusterInfo,
+    pub boards: Vec<BoardStatus>,
+    pub cluster: ClusterInfo,
 }
 
 /// A short-lived cache, shared by all open web UIs. It is freed when the last of them closes.
@@ -174,7 +174,7 @@ fn describe_disk(status: &Status, disk: Option<DiskUsage>) -> String {
 }
 
 /// Returns the status of all boards, from the cache if possible.
-pub(crate) async fn snapshot(api: &Api) -> Result<Rc<BoardsSnapshot>, Error> {
+pub async fn snapshot(api: &Api) -> Result<Rc<BoardsSnapshot>, Error> {
     match api.overview.cache.get() {
         Some(status) => Ok(status),
         None => take_snapshot(api, async {}).await,

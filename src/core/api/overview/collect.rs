@@ -57,7 +57,7 @@ async fn assemble(
 ) -> ClusterStatus {
     status.boards.clone_from(&snapshot.boards);
     status.cluster.clone_from(&snapshot.cluster);
-    status.is_partial = !stored::may_read_all_parts(api, caller).await;
+    status.is_partial = !stored::may_read_all(api, caller, &status).await;
 
     status.summarize();
     status

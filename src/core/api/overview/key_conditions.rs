@@ -1,4 +1,4 @@
-//! Names the keys under `devices/` and `services/` that this board cannot use.
+//! Names the keys under an extension's prefix that this board cannot use.
 
 use solder_base::key_limits::{KeyFault, KeyProblem};
 use solder_base::types::KeyRange;
@@ -11,7 +11,7 @@ use crate::auth::Caller;
 use crate::codec::text::shell_word;
 
 /// Returns a condition for each of these keys that the client may read.
-pub(super) async fn collect(api: &Api, caller: &Caller, problems: &[KeyProblem]) -> Vec<Condition> {
+pub async fn collect(api: &Api, caller: &Caller, problems: &[KeyProblem]) -> Vec<Condition> {
     let mut found = Vec::new();
     for problem in problems {
         let need = Need::Read(KeyRange::single(problem.key.clone()));

@@ -16,16 +16,12 @@ use solder_base::signal::within;
 use solder_base::time_slice::TimeSlice;
 use solder_client::rpc::Condition;
 use solder_cluster::auth::Need;
-use solder_service_runtime::{Query, SingletonState};
 
 use super::collect::complete_status;
 use crate::Api;
 use crate::auth::Caller;
 use crate::codec::prometheus::{MetricsWriter, escape, metrics};
-use crate::status::{
-    BoardState, BoardStatus, Cause, Causes, ClusterStatus, DeviceProblem, InstanceState,
-    InstanceStatus, Voters,
-};
+use crate::status::{BoardState, BoardStatus, Cause, Causes, ClusterStatus, Voters};
 
 /// The time for the store, after a request to a leader that has just failed. The sum is far below
 /// Prometheus's default scrape timeout of 10 seconds.
@@ -38,10 +34,6 @@ const LABEL_CHARS_MAX: usize = 200;
 // The states of each kind of subject, from worst to best.
 const SEVERITIES: &[&str] = &["error", "warning", "info"];
 const BOARD_STATES: &[&str] = &["offline", "warning", "unknown", "good"];
-const DEVICE_STATES: &[&str] =
-    &["offline", "failed", "limit-ignored", "kept-off", "throttled", "waiting", "good"];
-const SERVICE_STATES: &[&str] = &["unhealthy", "offline", "drained", "healthy"];
-const SINGLETON_STATES: &[&str] = &["stopped", "unknown", "running"];
 
 /// Returns the metrics of the whole cluster, as far as `caller` may see them in `solder status`.
 pub(crate) async fn cluster_metrics(api: &Api, caller: &Caller) -> MetricsWriter {
@@ -80,11 +72,8 @@ pub fn poll_after_scrapes(api: Rc<Api>) -> BoxedLocal<()> {
         loop {
             api.overview.scraped.notified().await;
 
-            // A board that is cut off from the cluster probes the instances that it lists.
-            if !api.member.health().is_current()
-                && let Err(error) = Box::pin(api.catalog.list(&Query::default())).await
-            {
-                log::debug!("cannot probe the services: {error}");
+            for extension in &api.extensions {
+                extension.after_scrape(&api).await;
             }
             if let Some(poll) = api.overview.peers.poll(&api.member) {
                 poll.await;
@@ -93,23 +82,15 @@ pub fn poll_after_scrapes(api: Rc<Api>) -> BoxedLocal<()> {
     })
 }
 
-/// The metrics of a missing part are omitted, because a count of zero would be wrong.
 async fn write_status(page: &mut MetricsWriter, status: &ClusterStatus) {
     let mut slice = TimeSlice::start();
     write_conditions(page, &status.conditions);
     write_consequences(page, status);
     slice.yield_if_over().await;
     write_boards(page, &status.boards);
-    if status.devices.is_some() {
-        write_devices(page, status);
+    for part in &status.parts {
+        part.write_metrics(status, page);
         slice.yield_if_over().await;
-    }
-    if let Some(instances) = &status.services {
-        write_services(page, instances, &status.boards);
-        slice.yield_if_over().await;
-    }
-    if let Some(singletons) = &status.singletons {
-        write_singletons(page, singletons);
     }
 }
 
@@ -168,69 +149,9 @@ fn write_boards(page: &mut MetricsWriter, boards: &[BoardStatus]) {
     }
 }
 
-fn write_devices(page: &mut MetricsWriter, status: &ClusterStatus) {
-    let mut tally = Tally::new("state", DEVICE_STATES);
-    for (device, problems) in status.device_problems() {
-        let state = match problems.first() {
-            Some(DeviceProblem::BoardOffline | DeviceProblem::OutOfDate) => "offline",
-            Some(DeviceProblem::Failed) => "failed",
-            Some(DeviceProblem::LimitIgnored) => "limit-ignored",
-            Some(DeviceProblem::KeptOff) => "kept-off",
-            Some(DeviceProblem::Throttled) => "throttled",
-            Some(DeviceProblem::AwaitsValue) => "waiting",
-            None => "good",
-        };
-        tally.add(state, &[("board", &device.board), ("device", &device.name)]);
-    }
-
-    metrics! { page,
-        gauges "solder_cluster_device_state" = tally.series(), "1 for each device. The state is 'good', 'waiting' (for a value), 'throttled', 'kept-off', 'limit-ignored', 'failed' or 'offline'.";
-        gauges "solder_cluster_devices" = tally.counts(), "The number of devices in each state.";
-    }
-}
-
-fn write_services(page: &mut MetricsWriter, instances: &[InstanceStatus], boards: &[BoardStatus]) {
-    let mut tally = Tally::new("state", SERVICE_STATES);
-    for instance in instances {
-        let state = match instance.state(boards) {
-            InstanceState::Drained(_) => "drained",
-            InstanceState::Offline => "offline",
-            InstanceState::Unhealthy(_) => "unhealthy",
-            InstanceState::Healthy => "healthy",
-        };
-        let InstanceStatus { board, id, service, .. } = instance;
-        tally.add(state, &[("board", board), ("id", id), ("service", service)]);
-    }
-
-    metrics! { page,
-        gauges "solder_cluster_service_state" = tally.series(), "1 for each service instance. The state is 'healthy', 'drained', 'offline' or 'unhealthy'.";
-        gauges "solder_cluster_services" = tally.counts(), "The number of service instances in each state.";
-    }
-}
-
-fn write_singletons(page: &mut MetricsWriter, singletons: &[SingletonState]) {
-    let mut tally = Tally::new("state", SINGLETON_STATES);
-    for singleton in singletons {
-        let state = if singleton.is_unknown {
-            "unknown"
-        } else if singleton.is_running {
-            "running"
-        } else {
-            "stopped"
-        };
-        let holder = singleton.holder.as_deref().unwrap_or_default();
-        tally.add(state, &[("board", holder), ("unit", &singleton.unit)]);
-    }
-
-    metrics! { page,
-        gauges "solder_cluster_singleton_state" = tally.series(), "1 for each singleton, with the board that holds it. The state is 'running', 'stopped', or 'unknown' on a board that is cut off from the cluster.";
-        gauges "solder_cluster_singletons" = tally.counts(), "The number of singletons in each state.";
-    }
-}
-
 /// Collects subjects of one kind by state, for two metrics: a series for each subject, and a count
 /// for each state.
-struct Tally {
+pub struct Tally {
     state_label: &'static str,
     /// From worst to best.
     states: &'static [&'static str],
@@ -241,12 +162,12 @@ struct Tally {
 }
 
 impl Tally {
-    fn new(state_label: &'static str, states: &'static [&'static str]) -> Tally {
+    pub fn new(state_label: &'static str, states: &'static [&'static str]) -> Tally {
         Tally { state_label, states, counts: vec![0; states.len()], series: BTreeSet::new() }
     }
 
     /// Adds a subject. A state that only a newer member knows has a series, but no count.
-    fn add(&mut self, state: &str, labels: &[(&str, &str)]) {
+    pub fn add(&mut self, state: &str, labels: &[(&str, &str)]) {
         let position = self.states.iter().position(|known| *known == state);
         if let Some(position) = position {
             self.counts[position] += 1;
@@ -263,11 +184,11 @@ impl Tally {
         }
     }
 
-    fn series(&self) -> impl Iterator<Item = (String, u8)> {
+    pub fn series(&self) -> impl Iterator<Item = (String, u8)> {
         self.series.iter().map(|(_, labels)| (labels.clone(), 1))
     }
 
-    fn counts(&self) -> impl Iterator<Item = (String, u64)> {
+    pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
         let labels = self.states.iter().map(|state| format_labels(&[(self.state_label, state)]));
         labels.zip(self.counts.iter().copied())
     }

@@ -41,8 +41,6 @@ use crate::Api;
 use crate::auth::Caller;
 use crate::codec::text::{self, NO_SNIFF, bad_request, text_head};
 use crate::codec::{ApiError, ApiResult, Code, HandlerResult, query, status};
-use crate::key_rules::write_need;
-use crate::key_writes::{DeviceWrites, execute_if_cut_off};
 use crate::rest::precondition::{Precondition, etag, matches_etag};
 use crate::rest::watch::{self, Start};
 use crate::rest::{SANDBOX, listing};
@@ -144,7 +142,7 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
 async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["ttl"])?;
     let key = decode_key(path)?;
-    api.require(caller, write_need(&key, b"")).await?;
+    api.require(caller, api.guarded_keys.write_need(&key)).await?;
 
     let ttl_s = query.first("ttl").map(parse_ttl).transpose()?;
     let condition = Precondition::from_request(exchange)?;
@@ -152,9 +150,11 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     api.authorize_put(caller, &key, &value).await?;
 
     let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
-    if condition == Precondition::Always && ttl_s.is_none() {
-        let is_applied =
-            execute_if_cut_off(api, caller, &DeviceWrites::of_put(&put), exchange).await?;
+    if condition == Precondition::Always
+        && ttl_s.is_none()
+        && let Some(rules) = api.guarded_keys.rules_for_key(&put.key)
+    {
+        let is_applied = rules.execute_if_cut_off(api, caller, &put, exchange).await?;
         if is_applied {
             let text = b"Applied locally. It will sync when the cluster is back\n";
             return Ok(exchange.reply(text_head(status::ACCEPTED), text).await?);

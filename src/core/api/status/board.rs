@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use solder_base::input::natural_order;
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::Code;
+use solder_client::rpc::conditions::{Code, STARTING};
 
 /// One member of the cluster, as the responding board sees it.
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
@@ -150,6 +150,17 @@ impl BoardStatus {
         self.conditions.iter().any(|condition| condition.is(code))
     }
 
+    /// A board is silent while it is offline, has not responded to a new leader yet, or is starting.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self.state, BoardState::Offline | BoardState::Unknown)
+            || self.has_condition(STARTING)
+    }
+
+    /// Tells whether the board is silent, or has the condition `not_running` for a subsystem.
+    pub fn cannot_report(&self, not_running: Code) -> bool {
+        self.is_silent() || self.has_condition(not_running)
+    }
+
     /// Orders offline boards first, then boards that need attention, and otherwise by name.
     pub(super) fn display_order(&self, other: &BoardStatus) -> Ordering {
         let rank = |board: &BoardStatus| match board.state {
@@ -163,11 +174,11 @@ impl BoardStatus {
 
 /// Finds a board by name. A board that has joined again shares its name with the offline member
 /// that it was before, so an online board takes precedence.
-pub(crate) fn board_named<'a>(boards: &'a [BoardStatus], name: &str) -> Option<&'a BoardStatus> {
+pub fn board_named<'a>(boards: &'a [BoardStatus], name: &str) -> Option<&'a BoardStatus> {
     boards.iter().filter(|board| board.name == name).min_by_key(|board| board.is_offline())
 }
 
-pub(super) fn is_board_offline(boards: &[BoardStatus], name: &str) -> bool {
+pub fn is_board_offline(boards: &[BoardStatus], name: &str) -> bool {
     board_named(boards, name).is_some_and(BoardStatus::is_offline)
 }
 

@@ -8,26 +8,25 @@
 //!   failed sensor -----------------------------------+
 //! ```
 //!
+//! An extension's [`Explainer`] finds the causes of its own conditions.
+//!
 //! Only codes, states and the inputs of rules decide. Whatever they do not explain has its own
 //! cause. That includes a failed template on another board, because the status does not know which
 //! keys it reads, and a blocked output, because it needs a person even after the cause has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ptr;
+use std::collections::BTreeMap;
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
     ALARM_CORRUPT, ALARM_NOSPACE, BACKUP_FAILED, BOARD_OFFLINE, BOARD_STALLED, BOARD_UNRESPONSIVE,
-    CATCHING_UP, CLOCK_NOT_SET, Code, DATA_CONFLICT, DEVICE_FAILED, DEVICES_NOT_RUNNING, DISK_FULL,
-    DISK_HUNG, DISK_NEARLY_FULL, DISK_SLOW, LIMIT_UNKNOWN, MAP_FULL, MQTT_NOT_RUNNING,
-    QUOTA_EXCEEDED, QUOTA_NEARLY_FULL, SERVICE_DOWN, SERVICES_NOT_RUNNING, SINGLETON_DOWN,
+    CATCHING_UP, Code, DATA_CONFLICT, DEVICES_NOT_RUNNING, DISK_FULL, DISK_HUNG, DISK_NEARLY_FULL,
+    DISK_SLOW, MAP_FULL, MQTT_NOT_RUNNING, QUOTA_EXCEEDED, QUOTA_NEARLY_FULL, SERVICES_NOT_RUNNING,
     STARTING, STATUS_INCOMPLETE, STORAGE_DAMAGED, STORAGE_ROLLED_BACK, TASK_FAILED,
 };
-use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Gate, Health, Limit};
 
-use super::board::{BoardStatus, board_named, is_board_offline};
+use super::board::{BoardStatus, board_named};
 use super::cluster::ClusterStatus;
-use super::service::InstanceStatus;
+use super::part::Explainer;
 
 /// The conditions in which a board does not do its work, with the deepest cause first.
 const OUTAGES: [Code; 11] = [
@@ -67,37 +66,25 @@ pub(crate) fn is_shared(condition: &Condition) -> bool {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Cause<'a> {
+pub enum Cause<'a> {
     Condition(&'a Condition),
     /// A sensor awaits a value. That is no problem until its `max-age` has passed.
     AwaitedValue,
 }
 
-/// A device that has a state, and the devices that its rules and its limit read.
-pub(super) struct LinkedDevice<'a> {
-    pub(super) state: &'a DeviceState,
-    pub(super) inputs: BTreeSet<DeviceName>,
-}
-
 /// The causes of the conditions in one status.
-pub(crate) struct Causes<'a> {
-    pub(super) status: &'a ClusterStatus,
-    pub(super) devices: BTreeMap<DeviceName, LinkedDevice<'a>>,
-    by_subject: BTreeMap<&'a str, Vec<&'a Condition>>,
-    instances: BTreeMap<String, &'a InstanceStatus>,
+pub struct Causes<'a> {
+    pub status: &'a ClusterStatus,
     /// Why the cluster accepts no writes or no puts.
-    blocker: Option<&'a Condition>,
+    pub blocker: Option<&'a Condition>,
+    by_subject: BTreeMap<&'a str, Vec<&'a Condition>>,
+    pub(super) explainers: Vec<Box<dyn Explainer<'a> + 'a>>,
 }
 
 impl<'a> Causes<'a> {
-    pub(crate) fn of(status: &'a ClusterStatus) -> Causes<'a> {
-        let mut causes = Causes {
-            status,
-            devices: BTreeMap::new(),
-            by_subject: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            blocker: None,
-        };
+    pub fn of(status: &'a ClusterStatus) -> Causes<'a> {
+        let mut causes =
+            Causes { status, blocker: None, by_subject: BTreeMap::new(), explainers: Vec::new() };
         // Parsing all rules is too much work for each check of a healthy cluster.
         if !status.conditions.iter().any(Condition::needs_attention) {
             return causes;
@@ -106,14 +93,7 @@ impl<'a> Causes<'a> {
         for condition in &status.conditions {
             causes.by_subject.entry(&condition.subject).or_default().push(condition);
         }
-        for device in status.devices.iter().flatten() {
-            let Some(state) = &device.state else { continue };
-            let name = DeviceName::new(&device.board, &device.name);
-            causes.devices.insert(name, LinkedDevice { state, inputs: inputs_of(state) });
-        }
-        for instance in status.services.iter().flatten() {
-            causes.instances.insert(instance.subject(), instance);
-        }
+        causes.explainers = status.parts.iter().filter_map(|part| part.explainer()).collect();
 
         let no_quorum = status.conditions.iter().find(|condition| condition.blocks_writes());
         causes.blocker = no_quorum.or(causes.first(ALARM_CORRUPT)).or(causes.first(ALARM_NOSPACE));
@@ -121,7 +101,7 @@ impl<'a> Causes<'a> {
     }
 
     /// Returns the deepest cause of one of the status's conditions, unless it is its own cause.
-    pub(crate) fn root_of(&self, condition: &'a Condition) -> Option<Cause<'a>> {
+    pub fn root_of(&self, condition: &'a Condition) -> Option<Cause<'a>> {
         match self.direct_cause(condition)? {
             Cause::Condition(cause) => Some(self.root_or_self(cause)),
             Cause::AwaitedValue => Some(Cause::AwaitedValue),
@@ -129,26 +109,16 @@ impl<'a> Causes<'a> {
     }
 
     /// Each step leads towards the left of the module's diagram, so the recursion ends.
-    pub(super) fn root_or_self(&self, condition: &'a Condition) -> Cause<'a> {
+    pub fn root_or_self(&self, condition: &'a Condition) -> Cause<'a> {
         self.root_of(condition).unwrap_or(Cause::Condition(condition))
     }
 
     fn direct_cause(&self, condition: &'a Condition) -> Option<Cause<'a>> {
-        if condition.is(DEVICE_FAILED) {
-            let cause = self.why_unknown(&DeviceName::parse(&condition.subject)?)?;
-            let is_own = matches!(cause, Cause::Condition(cause) if ptr::eq(cause, condition));
-            return (!is_own).then_some(cause);
-        }
-        if condition.is(LIMIT_UNKNOWN) {
-            return self.why_limit_unknown(&DeviceName::parse(&condition.subject)?);
+        if let Some(cause) = self.explainers.iter().find_map(|it| it.cause_of(self, condition)) {
+            return Some(cause);
         }
 
-        let cause = if condition.is(SERVICE_DOWN) {
-            let board = &self.instance(condition)?.board;
-            self.outage(board).or(self.find(board, SERVICES_NOT_RUNNING))
-        } else if condition.is(SINGLETON_DOWN) {
-            self.why_singleton_down(&condition.subject)
-        } else if condition.is(TASK_FAILED) {
+        let cause = if condition.is(TASK_FAILED) {
             self.outage(condition.subject.strip_prefix("on ")?)
         } else {
             self.cause_on_board(condition).or_else(|| self.earlier_report(condition))
@@ -187,91 +157,8 @@ impl<'a> Causes<'a> {
         (first.subject != condition.subject).then_some(first)
     }
 
-    /// An outage explains a singleton only if no other board could run it.
-    fn why_singleton_down(&self, unit: &str) -> Option<&'a Condition> {
-        let singleton = self.status.singletons.iter().flatten().find(|it| it.unit == unit)?;
-        if singleton.is_unknown {
-            return self.blocker.or_else(|| self.outage(&self.status.cluster.responding_board));
-        }
-
-        let boards = singleton.boards.keys().filter(|board| !singleton.drained.contains(*board));
-        let outages: Option<Vec<_>> = boards.map(|board| self.outage(board)).collect();
-        outages.and_then(|outages| outages.first().copied()).or(self.blocker)
-    }
-
-    fn why_limit_unknown(&self, output: &DeviceName) -> Option<Cause<'a>> {
-        let limits = &self.devices.get(output)?.state.control.as_ref()?.limits;
-        let unknown = limits.iter().filter(|gate| gate.holds.is_none());
-        let gates: Vec<Gate> = unknown.filter_map(|it| Gate::parse(&it.condition).ok()).collect();
-
-        let needs_clock = gates.iter().any(|gate| gate.windows().is_some());
-        let clock = self.find(&output.board, CLOCK_NOT_SET).filter(|_| needs_clock);
-        let inputs: Vec<&DeviceName> = gates.iter().flat_map(Gate::devices).collect();
-
-        // The responding board knows its own devices, even while it cannot publish them.
-        let is_remote = inputs.iter().any(|input| input.board != output.board);
-        let blocker = self.blocker.filter(|_| is_remote);
-
-        clock.or(blocker).map(Cause::Condition).or_else(|| self.search_inputs(inputs))
-    }
-
-    /// Returns why a device is unknown. That may be its own condition `device-failed`.
-    pub(super) fn why_unknown(&self, device: &DeviceName) -> Option<Cause<'a>> {
-        self.search_inputs(vec![device])
-    }
-
-    /// Looks for the cause among these devices, and among the inputs of those that are unknown
-    /// virtual switches. Switches can form a cycle. A problem takes precedence over an awaited
-    /// value.
-    fn search_inputs<'b>(&'b self, mut pending: Vec<&'b DeviceName>) -> Option<Cause<'a>> {
-        let mut seen = BTreeSet::new();
-        let mut awaited = None;
-
-        while let Some(name) = pending.pop() {
-            let Some(device) = self.devices.get(name).filter(|_| seen.insert(name)) else {
-                continue;
-            };
-
-            if let Some(cause) = self.why_unreported(name, device.state) {
-                return Some(Cause::Condition(cause));
-            } else if device.state.health != Health::Failed {
-                continue;
-            } else if device.state.awaits_value {
-                awaited = Some(Cause::AwaitedValue);
-            } else if is_virtual_switch(device.state) {
-                pending.extend(&device.inputs);
-            } else if let Some(failure) = self.find(&name.to_string(), DEVICE_FAILED) {
-                return Some(Cause::Condition(failure));
-            }
-        }
-        awaited
-    }
-
-    /// Returns the problem outside a device that hides its state.
-    pub(super) fn why_unreported(
-        &self,
-        name: &DeviceName,
-        state: &DeviceState,
-    ) -> Option<&'a Condition> {
-        let outage = self.outage(&name.board);
-        let here = &self.status.cluster.responding_board;
-
-        match state.health {
-            _ if is_board_offline(&self.status.boards, &name.board) => outage,
-            Health::Away => {
-                let not_running = || self.find(&name.board, DEVICES_NOT_RUNNING);
-                outage.or(self.blocker).or_else(not_running).or_else(|| self.outage(here))
-            }
-            // The reports of a board stay valid for a minute after it has failed.
-            Health::Healthy => outage.filter(|_| name.board != *here),
-            Health::Failed if state.unsubscribed => self.find(&name.board, MQTT_NOT_RUNNING),
-            // During an alarm, boards report their inputs as unknown.
-            Health::Failed => self.blocker.filter(|blocker| !blocker.blocks_writes()),
-        }
-    }
-
     /// Returns why a board does not do its work.
-    fn outage(&self, board: &str) -> Option<&'a Condition> {
+    pub fn outage(&self, board: &str) -> Option<&'a Condition> {
         let BoardStatus { id, name, .. } = board_named(&self.status.boards, board)?;
         let conditions = self.by_subject.get(name.as_str())?;
 
@@ -282,12 +169,8 @@ impl<'a> Causes<'a> {
         OUTAGES.into_iter().find_map(find)
     }
 
-    /// Returns the instance that a condition `service-down` is about.
-    pub(super) fn instance(&self, condition: &Condition) -> Option<&'a InstanceStatus> {
-        self.instances.get(&condition.subject).copied()
-    }
-
-    pub(super) fn find(&self, subject: &str, code: Code) -> Option<&'a Condition> {
+    /// Returns the condition with this code that is about `subject`.
+    pub fn find(&self, subject: &str, code: Code) -> Option<&'a Condition> {
         self.by_subject.get(subject)?.iter().copied().find(|condition| condition.is(code))
     }
 
@@ -298,17 +181,4 @@ impl<'a> Causes<'a> {
 
 fn is_any_of(condition: &Condition, codes: &[Code]) -> bool {
     codes.iter().any(|code| condition.is(*code))
-}
-
-/// Such a switch stands for the inputs of its rules, and is unknown while they are.
-pub(super) fn is_virtual_switch(state: &DeviceState) -> bool {
-    state.is_virtual && state.kind == DeviceKind::Output
-}
-
-fn inputs_of(state: &DeviceState) -> BTreeSet<DeviceName> {
-    let mut gates: Vec<Gate> = state.active_rules().flat_map(|(_, rule)| rule.gates).collect();
-    if let Some(Ok(limit)) = state.limit.as_deref().map(Limit::parse) {
-        gates.extend(limit.gates);
-    }
-    gates.iter().flat_map(Gate::devices).cloned().collect()
 }

@@ -1,20 +1,16 @@
 //! The status of the whole cluster, and the list of all its conditions.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use solder_client::rpc::{Condition, conditions};
-use solder_device_logic::DeviceState;
-use solder_service_runtime::{Drain, SingletonState};
 
 use super::board::BoardStatus;
-use super::device::{DeviceProblem, DeviceStatus};
 use super::headline::Headline;
-use super::service::{InstanceStatus, down_singletons, drained_singletons, service_conditions};
+use super::part::StatusPart;
+use crate::codec::text::json_text;
 
 /// The state of everything at one point in time: the response of `/page/overview`.
 ///
-/// A part is `None` if the client may not read it, or if the store is unavailable.
+/// A list is `null` if the client may not read it, or if the store is unavailable.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ClusterStatus {
@@ -27,10 +23,9 @@ pub struct ClusterStatus {
     pub conditions: Vec<Condition>,
     pub cluster: ClusterInfo,
     pub boards: Vec<BoardStatus>,
-    pub devices: Option<Vec<DeviceStatus>>,
-    pub services: Option<Vec<InstanceStatus>>,
-    pub drains: Option<Vec<Drain>>,
-    pub singletons: Option<Vec<SingletonState>>,
+    /// Only [`ClusterStatus::to_json`] encodes these.
+    #[serde(skip)]
+    pub parts: Vec<Box<dyn StatusPart>>,
     #[serde(rename = "troubles")]
     pub task_failures: Option<Vec<TaskFailure>>,
 }
@@ -61,37 +56,28 @@ pub struct TaskFailure {
 }
 
 impl ClusterStatus {
-    /// Returns each device that exists, with its problems, worst first.
-    pub fn device_problems(&self) -> Vec<(&DeviceStatus, Vec<DeviceProblem>)> {
-        let mut by_subject: BTreeMap<&str, Vec<&Condition>> = BTreeMap::new();
-        for condition in &self.conditions {
-            by_subject.entry(&condition.subject).or_default().push(condition);
+    /// Encodes the status with the fields of its parts. A `Value` would take many times as much
+    /// memory as the text.
+    pub fn to_json(&self) -> String {
+        let mut json = json_text(self);
+        for object in self.parts.iter().map(|part| part.to_json()).filter(|json| json != "{}") {
+            // `{"a":1}` and `{"b":2}` become `{"a":1,"b":2}`.
+            json.pop();
+            json.push(',');
+            json.push_str(&object[1..]);
         }
-
-        let mut devices = Vec::new();
-        for device in self.devices.iter().flatten().filter(|device| device.state.is_some()) {
-            let listed = by_subject.remove(device.subject().as_str()).unwrap_or_default();
-            devices.push((device, device.problems(&self.boards, &listed)));
-        }
-        devices
-    }
-
-    /// Returns the state of the device `BOARD/NAME`.
-    pub(crate) fn device_state(&self, name: &str) -> Option<&DeviceState> {
-        let (board, name) = name.split_once('/')?;
-        let mut devices = self.devices.iter().flatten();
-        devices.find(|device| device.board == board && device.name == name)?.state.as_ref()
+        json
     }
 
     /// Sorts the boards, adds the conditions of all parts to `conditions`, and sets `headline` and
     /// `is_healthy`.
-    pub(crate) fn summarize(&mut self) {
+    pub fn summarize(&mut self) {
         self.boards.sort_by(BoardStatus::display_order);
 
         let mut found = self.conditions_of_parts();
         found.append(&mut self.conditions);
-        let devices = self.devices.as_deref().unwrap_or_default();
-        let headline = Headline::of(&self.boards, devices, &found);
+        let notes = self.parts.iter().flat_map(|part| part.headline_notes()).collect();
+        let headline = Headline::of(&self.boards, &found, notes);
 
         let is_blocked = found.iter().any(Condition::blocks_writes);
         let has_offline_board =
@@ -113,16 +99,10 @@ impl ClusterStatus {
         }
 
         let has_alarm = found.iter().any(is_alarm);
-        for device in self.devices.iter().flatten() {
-            found.extend(device.all_conditions(&self.boards, has_alarm));
+        for part in &self.parts {
+            found.extend(part.conditions(&self.boards, has_alarm));
         }
 
-        let instances = self.services.as_deref().unwrap_or_default();
-        let drains = self.drains.as_deref().unwrap_or_default();
-        let singletons = self.singletons.as_deref().unwrap_or_default();
-        found.extend(down_singletons(singletons));
-        found.extend(drained_singletons(singletons, drains));
-        found.extend(service_conditions(instances, drains, &self.boards));
         found.extend(self.task_failures.iter().flatten().map(TaskFailure::condition));
         found
     }

@@ -5,7 +5,6 @@ use solder_base::input::natural_order;
 use solder_client::rpc::Condition;
 
 use super::board::{BoardRole, BoardState, BoardStatus};
-use super::device::DeviceStatus;
 
 /// The headline only counts further problems.
 const NAMES_MAX: usize = 2;
@@ -16,18 +15,15 @@ pub(super) struct Headline {
 }
 
 impl Headline {
-    pub(super) fn of(
-        boards: &[BoardStatus],
-        devices: &[DeviceStatus],
-        found: &[Condition],
-    ) -> Headline {
+    /// `notes` are named after the problems.
+    pub(super) fn of(boards: &[BoardStatus], found: &[Condition], notes: Vec<String>) -> Headline {
         let is_blocked = found.iter().any(Condition::blocks_writes);
         let verdict = Verdict::of(boards, found);
 
         match fault_tolerance(boards, is_blocked, verdict) {
             Tolerance::Blocked(text) => Headline { text, is_healthy: false },
             Tolerance::Writable(tolerance) => {
-                let text = match name_problems(devices, found) {
+                let text = match name_problems(found, notes) {
                     Some(problems) => format!("{verdict}: {problems}. {tolerance}"),
                     None => format!("{verdict}: {tolerance}"),
                 };
@@ -39,13 +35,9 @@ impl Headline {
 
 /// Returns a text such as `board offline (shed), service down (web on shed) and 2 more`. The
 /// conditions of boards come first in `found`, and often explain the others.
-///
-/// A silenced alarm needs no more attention, but the headline must not hide it.
-fn name_problems(devices: &[DeviceStatus], found: &[Condition]) -> Option<String> {
+fn name_problems(found: &[Condition], notes: Vec<String>) -> Option<String> {
     let problems = found.iter().filter(|condition| condition.needs_attention()).map(name_problem);
-    let silenced = devices.iter().filter(|device| device.is_silenced());
-    let mut names =
-        problems.chain(silenced.map(|device| format!("alarm silenced ({})", device.subject())));
+    let mut names = problems.chain(notes);
 
     let first = Vec::from_iter(names.by_ref().take(NAMES_MAX)).join(", ");
     match names.count() {

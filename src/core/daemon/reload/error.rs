@@ -7,8 +7,8 @@ use solder_base::logging::hide_secrets;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED};
 use solder_config::ConfigError;
-#[cfg(feature = "gpio")]
-use solder_device_runtime::RetireError;
+
+use crate::ReloadRefusal;
 
 /// A config error may quote a value of any length, and conditions are sent to other boards.
 const REASON_CHARS_MAX: usize = 1000;
@@ -28,9 +28,8 @@ pub(crate) enum ReloadError {
     StartedSettingInvalid(ConfigError),
     #[error("the config files changed during the reload")]
     FilesChanged,
-    #[cfg(feature = "gpio")]
     #[error(transparent)]
-    Retire(#[from] RetireError),
+    Retire(#[from] ReloadRefusal),
     #[error("cannot update the crash handler: {0}")]
     CrashHandler(io::Error),
     #[error("cannot ask systemd for a reload: {0}")]
@@ -78,10 +77,7 @@ impl ReloadError {
                 "run `sudo chgrp solder {0}` and `sudo chmod g+rX {0}`, then reload again",
                 path.display()
             ),
-            #[cfg(feature = "gpio")]
-            Self::Retire(_) => "repair the output and reload again. Or switch it off by hand, and \
-                                run `sudo systemctl restart solder`"
-                .into(),
+            Self::Retire(refusal) => refusal.fix.into(),
             Self::StartedSettingInvalid(_) | Self::BadRequest(_) | Self::NoRootCopy => {
                 "restart instead, with `sudo systemctl restart solder`".into()
             }

@@ -11,8 +11,8 @@
 //!
 //! Reloads run one at a time. A shutdown may drop a reload at any step.
 
-mod components;
 mod error;
+mod parts;
 mod protocol;
 
 use std::future::pending;
@@ -27,9 +27,9 @@ use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED, RESTART_NEEDED};
 use solder_config::{Settings, Sources};
 
-pub(super) use self::components::{Components, CurrentSettings};
-pub(super) use self::error::ReloadError;
+use self::error::ReloadError;
 use self::error::fallback_condition;
+pub(super) use self::parts::{CurrentSettings, ReloadableParts};
 pub use self::protocol::{REQUEST_BYTES_MAX, REQUEST_FILE, Request, Response, SOCKET};
 use self::protocol::{RootConnection, RootListener};
 use super::resources;
@@ -99,7 +99,7 @@ impl Candidate {
 
 struct Reloader<'a> {
     config: RunningConfig,
-    components: &'a mut Components,
+    parts: &'a mut ReloadableParts,
     status: Rc<ServiceStatus>,
     listener: Option<RootListener>,
     /// The environment variables that a restart would change, as last reported by root.
@@ -109,13 +109,12 @@ struct Reloader<'a> {
 /// Reloads on request, until it is dropped.
 pub(super) async fn run(
     config: RunningConfig,
-    components: &mut Components,
+    parts: &mut ReloadableParts,
     status: Rc<ServiceStatus>,
 ) {
     let mut hangups = Hangups::listen();
     let listener = if config.hooks.is_service { listen_for_root() } else { None };
-    let mut reloader =
-        Reloader { config, components, status, listener, changed_variables: Vec::new() };
+    let mut reloader = Reloader { config, parts, status, listener, changed_variables: Vec::new() };
 
     loop {
         let connected = async { Some(reloader.accept_root().await) };
@@ -178,20 +177,19 @@ impl Reloader<'_> {
     /// Runs the four steps, and returns a phrase for each change.
     async fn reload(&mut self, root: Option<&RootConnection>) -> Result<Vec<String>, ReloadError> {
         let new = self.validate(root).await?;
-        let mut changes = self.components.devices.retire(&new.settings).await?;
+        let mut changes = self.parts.retire(&new.settings).await?;
 
         if let Err(error) = self.commit(&new, root).await {
-            self.components.devices.cancel_retirement().await;
+            parts::cancel_retirement(&self.parts.extensions).await;
             return Err(error);
         }
 
         for warning in &new.settings.warnings {
             log::warn!("{warning}");
         }
-        crate::warnings::report_mistakes(&new.settings, &self.status.member);
         self.config.sources = new.sources;
         self.config.fallback_reason = None;
-        self.components.apply(new.settings, &mut changes).await;
+        self.parts.apply(new.settings, &mut changes).await;
         Ok(changes)
     }
 
@@ -280,7 +278,7 @@ impl Reloader<'_> {
     }
 
     fn arm_crash_handler(&self, new: &Candidate) -> Result<(), ReloadError> {
-        let old = self.components.settings.get();
+        let old = self.parts.settings.get();
         if old.has_devices() || new.settings.has_devices() {
             (self.config.hooks.arm)(&new.sources).map_err(ReloadError::CrashHandler)?;
         }

@@ -18,8 +18,8 @@ use test_support::client::b64;
 
 use super::matrix::{Allowed, Credential, Rule, check_requires_token, check_rule};
 use super::setup::{enable_auth, log_in};
-use crate::client::prefix_range;
-use crate::fixture::ApiFixture;
+use crate::api::handlers::client::prefix_range;
+use crate::api::handlers::fixture::ApiFixture;
 
 const FULL_ONLY: Allowed = &["full"];
 const ALL_DEVICES: Allowed = &["full", "devices"];

@@ -9,9 +9,9 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{encode_placeholders, with_fields};
-use crate::fixture::ApiFixture;
-use crate::https_client::HttpsResponse;
+use crate::api::handlers::client::{encode_placeholders, with_fields};
+use crate::api::handlers::fixture::ApiFixture;
+use crate::api::handlers::https_client::HttpsResponse;
 
 /// The names of the credentials that may send a request.
 pub(super) type Allowed = &'static [&'static str];

@@ -9,8 +9,8 @@ use solder_cluster::auth;
 use test_support::client::b64;
 use test_support::http::Response;
 
-use crate::client::{prefix_range, with_fields};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::client::{prefix_range, with_fields};
+use crate::api::handlers::fixture::ApiFixture;
 
 /// The password of every user.
 pub(super) const PASSWORD: &str = "secret";

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use test_support::client::b64;
 
 use super::setup::{authorization, enable_auth, fast_auth, log_in, server_with_auth_options};
-use crate::client::{prefix_range, with_fields};
-use crate::fixture::ApiFixture;
-use crate::websocket_client::WebSocketClient;
+use crate::api::handlers::client::{prefix_range, with_fields};
+use crate::api::handlers::fixture::ApiFixture;
+use crate::api::handlers::websocket_client::WebSocketClient;
 
 /// The key that switches a GPIO output. When a user writes it, the server also records the user's
 /// name in `devices/shed/pump/asked`, on the same lease.

@@ -16,8 +16,8 @@ use test_support::assert_contains;
 use test_support::client::b64;
 
 use super::matrix::{Allowed, Credential, Rule, check_requires_token, check_rule};
-use crate::client::unary_calls;
-use crate::fixture::ApiFixture;
+use crate::api::handlers::client::unary_calls;
+use crate::api::handlers::fixture::ApiFixture;
 
 const ALL_TOKENS: Allowed = &["full", "read-all", "write-hall", "read-hall"];
 const GLOBAL_READERS: Allowed = &["full", "read-all"];

@@ -13,10 +13,10 @@ use test_support::tls_setup::connect_tls;
 use test_support::{assert_contains, golden, wait};
 
 use super::setup::{authorization, basic};
-use crate::client::JsonResponse;
-use crate::fixture::ApiFixture;
-use crate::https_client::send_over;
-use crate::websocket_client::{UPGRADE_HEADERS, WebSocketClient};
+use crate::api::handlers::client::JsonResponse;
+use crate::api::handlers::fixture::ApiFixture;
+use crate::api::handlers::https_client::send_over;
+use crate::api::handlers::websocket_client::{UPGRADE_HEADERS, WebSocketClient};
 
 fn server_with_lamp() -> ApiFixture {
     let server = ApiFixture::with_https();

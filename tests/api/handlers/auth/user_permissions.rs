@@ -13,7 +13,7 @@ use test_support::http::Response;
 
 use super::matrix::{Allowed, Rule};
 use super::setup::{enable_auth_for_hall, fast_auth, log_in, server_with_auth_options};
-use crate::client::unary_calls;
+use crate::api::handlers::client::unary_calls;
 
 const ANYONE: Allowed = &["anonymous", "alice", "root"];
 const ANY_USER: Allowed = &["alice", "root"];

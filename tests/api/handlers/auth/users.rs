@@ -25,9 +25,9 @@ use test_support::tls_setup::{connect_tls_with, server_certificate};
 use super::setup::{
     PASSWORD, basic, enable_auth_for_hall, fast_auth, log_in, server_with_auth_options,
 };
-use crate::client::items;
-use crate::fixture::{ApiFixture, FixtureConfig};
-use crate::https_client::send_over;
+use crate::api::handlers::client::items;
+use crate::api::handlers::fixture::{ApiFixture, FixtureConfig};
+use crate::api::handlers::https_client::send_over;
 
 fn server_with_users(options: auth::Options) -> ApiFixture {
     let server = server_with_auth_options(options);

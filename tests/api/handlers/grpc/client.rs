@@ -24,7 +24,7 @@ use solder_client::rpc::{self, Message, proto};
 use test_support::wait;
 
 use super::requests::{PUT, RANGE, get_request, put_request};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 const PREFIX_BYTES: usize = 5;
 

@@ -4,7 +4,7 @@ use solder_client::rpc;
 
 use super::client::{GrpcClient, run};
 use super::requests::{RANGE, TXN, WATCH, get_request};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 

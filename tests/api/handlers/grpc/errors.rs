@@ -11,7 +11,7 @@ use test_support::assert_contains;
 
 use super::client::{GrpcClient, Status, code, frame, run};
 use super::requests::RANGE;
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 async fn error_of(
     client: &mut GrpcClient,

@@ -6,7 +6,7 @@
 use solder_client::rpc::{self, v3_6};
 
 use super::client::{GrpcClient, Status, code, run};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 #[test]
 fn serves_the_standard_health_service() {

@@ -13,7 +13,7 @@ use test_support::assert_contains;
 
 use super::client::{Call, GrpcClient, Status, code, frame, run};
 use super::requests::{PUT, TXN, WATCH, put_request, watch_request};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 fn server_with_connection_limit(connections_max: usize) -> ApiFixture {
     ApiFixture::with_limits(Limits { connections_max, ..Limits::default() })

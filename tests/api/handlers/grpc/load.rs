@@ -19,7 +19,7 @@ use super::client::{GrpcClient, Status, code, run, spawn};
 use super::requests::{
     LEASE_KEEP_ALIVE, RANGE, TXN, WATCH, get_request, put_request, watch_request,
 };
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 /// Returns a small write request whose response includes the value of the key `large`.
 fn put_and_read_large(key: &str) -> rpc::TxnRequest {

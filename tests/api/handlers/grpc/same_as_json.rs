@@ -7,7 +7,7 @@ use solder_client::rpc::{self, Message, RequestOp};
 
 use super::client::{GrpcClient, run};
 use super::requests::{DELETE_RANGE, PUT, RANGE, TXN, get_request, put_request};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 fn call_json<M: Message + rpc::Value>(
     server: &ApiFixture,

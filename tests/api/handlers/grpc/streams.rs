@@ -13,8 +13,8 @@ use test_support::wait;
 
 use super::client::{Call, GrpcClient, Status, code, encode, run};
 use super::requests::{LEASE_GRANT, LEASE_KEEP_ALIVE, WATCH, watch_request};
-use crate::client::int64;
-use crate::fixture::ApiFixture;
+use crate::api::handlers::client::int64;
+use crate::api::handlers::fixture::ApiFixture;
 
 #[test]
 #[ignore = "slow"]

@@ -6,7 +6,7 @@ use test_support::client::b64;
 
 use super::client::{GrpcClient, code, encode, run};
 use super::requests::{PUT, put_request};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 const PERMISSION_DENIED: i32 = 7;
 const UNAUTHENTICATED: i32 = 16;

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use test_support::client::b64;
 
 use super::{PUBLIC_KEYS, all_keys, invitation_is_intact, key_range, server_with_private_key};
-use crate::client::{decode_text, int64, items, with_fields};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::client::{decode_text, int64, items, with_fields};
+use crate::api::handlers::fixture::ApiFixture;
 
 /// Each pair of these is tested as a range.
 const BOUNDS: [&str; 8] =

@@ -10,8 +10,8 @@ use test_support::assert_contains;
 use test_support::client::{b64, unb64};
 
 use super::{PUBLIC_KEYS, all_keys, invitation_is_intact, server_with_private_key};
-use crate::client::{items, prefix_range, unary_calls, with_fields};
-use crate::fixture::{INVITATION_KEY, INVITATION_LEASE};
+use crate::api::handlers::client::{items, prefix_range, unary_calls, with_fields};
+use crate::api::handlers::fixture::{INVITATION_KEY, INVITATION_LEASE};
 
 #[track_caller]
 fn assert_has_no_private_key(json: &str) {

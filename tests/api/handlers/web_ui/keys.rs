@@ -14,8 +14,8 @@ use test_support::http::{Connection, Response};
 use test_support::{assert_fields, golden};
 
 use super::{csrf_header_from, hex};
-use crate::client::items;
-use crate::fixture::ApiFixture;
+use crate::api::handlers::client::items;
+use crate::api::handlers::fixture::ApiFixture;
 
 /// Returns the next server-sent event that is not a keep-alive.
 fn next_event(events: &mut Connection) -> String {

@@ -12,7 +12,7 @@ use test_support::client::b64;
 use test_support::{assert_contains, golden};
 
 use super::{ACCEPT_HTML, csrf_header_from, hex};
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 /// Creates a read-only access token named `phone`, and returns its one-time login code.
 fn create_login_code(server: &ApiFixture) -> String {

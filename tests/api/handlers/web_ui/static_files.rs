@@ -12,7 +12,7 @@ use test_support::assert_contains;
 use test_support::http::Response;
 
 use super::ACCEPT_HTML;
-use crate::fixture::ApiFixture;
+use crate::api::handlers::fixture::ApiFixture;
 
 fn gunzip(response: &Response) -> String {
     assert_eq!(response.header("content-encoding"), Some("gzip"));

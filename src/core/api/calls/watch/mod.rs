@@ -154,7 +154,7 @@ impl StreamHandler for WatchRequest {
 /// A large message first waits until slow clients have read their backlog (`backpressure`). It then
 /// waits for `share`, its reservation in the memory budget for events. The next message may change
 /// during the wait, hence the loop.
-pub(crate) async fn next_message(
+pub async fn next_message(
     stream: &mut WatchStream,
     backpressure: &Backpressure,
 ) -> Result<WatchMessage, Error> {
@@ -176,7 +176,7 @@ pub(crate) async fn next_message(
 }
 
 /// Like `next_message`, but returns `None` as soon as the HTTP client disconnects.
-pub(crate) async fn next_while_connected(
+pub async fn next_while_connected(
     stream: &mut WatchStream,
     exchange: &mut Exchange<'_>,
 ) -> Option<Result<WatchMessage, Error>> {

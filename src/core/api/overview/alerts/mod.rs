@@ -17,7 +17,6 @@
 //! - `tracker` decides when an alert is due.
 //! - `unelected` chooses the board that sends an alert while writes are blocked.
 //! - `subject` keeps an alert open while the state of its subject is unknown.
-//! - `switch` tells whether an alert switch is off only because of a restart or a command.
 //! - `all_clear` words the end of an alert.
 //! - `program` runs the program and reports its failures.
 
@@ -25,7 +24,6 @@ mod all_clear;
 mod open;
 mod program;
 mod subject;
-mod switch;
 mod tracker;
 mod unelected;
 
@@ -34,9 +32,10 @@ use std::mem;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::{BoxedLocal, or};
+use futures_lite::future::{BoxedLocal, or, pending};
 use smol::channel::Receiver;
 use solder_base::signal::{returning, within};
+use solder_base::types::txn;
 use solder_base::types::{
     Backoff, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp,
     TxnRequest, scaled_timeout,
@@ -44,7 +43,6 @@ use solder_base::types::{
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALERT_FAILED, SWITCH_ALERT};
 use solder_cluster::member::Cluster;
-use solder_device_logic::txn;
 use solder_programs::{Program, ProgramRunner, alert};
 
 use self::all_clear::all_clear;
@@ -52,12 +50,12 @@ use self::open::{
     OpenAlert, SENT_KEYS, SENT_MAX, contains_alert, identity, is_open, prevents_election, sent_key,
 };
 use self::program::AlertProgram;
+pub use self::subject::is_unknown;
 use self::tracker::{AlertTracker, DueAlert, Transition};
 use super::collect::{available_status, complete_status};
 use crate::Api;
 use crate::auth::Caller;
-use crate::devices::AlertSwitchWatch;
-use crate::status::{Causes, ClusterStatus, Consequence, DeviceStatus, Problem};
+use crate::status::{AlarmWatch, Causes, ClusterStatus, Consequence, Problem};
 
 const SENDER_KEY: &str = "solder/alerts/sender";
 
@@ -97,8 +95,8 @@ struct AlertSender {
     sent: Vec<OpenAlert>,
     /// Those of the [`SENT_KEYS`] that are out of date.
     dirty_keys: BTreeSet<&'static str>,
-    /// Active while this board is the sender, and the cluster has alert switches.
-    switches: AlertSwitchWatch,
+    /// Exists while this board is the sender, and the cluster has alert switches.
+    switches: Option<Box<dyn AlarmWatch>>,
     /// The alert switches that were on between two checks. They may be off again.
     raised: Vec<Condition>,
     /// The open alerts of the switches that a command has silenced. Such an alert is not resolved
@@ -126,7 +124,7 @@ pub fn send_alerts(
         lease: None,
         sent: Vec::new(),
         dirty_keys: BTreeSet::new(),
-        switches: AlertSwitchWatch::default(),
+        switches: None,
         raised: Vec::new(),
         silenced: Vec::new(),
         started: Instant::now(),
@@ -160,8 +158,9 @@ impl AlertSender {
 
     /// Waits until an alert switch comes on that has no open alert, or was silenced. Cancel-safe.
     async fn switch_raised(&mut self) {
+        let Some(switches) = &mut self.switches else { return pending().await };
         loop {
-            let mut conditions = self.switches.changed().await;
+            let mut conditions = switches.changed().await;
             conditions.retain(|condition| !contains_alert(&self.raised, condition));
             conditions.truncate(SENT_MAX - self.raised.len());
 
@@ -195,7 +194,7 @@ impl AlertSender {
     }
 
     fn stop_watching_switches(&mut self) {
-        self.switches.set_active(&self.api, false);
+        self.switches = None;
         self.raised.clear();
     }
 
@@ -253,8 +252,11 @@ impl AlertSender {
         let polls_peers = is_sender && self.raised.iter().all(|it| is_open(&self.sent, it));
         let status = complete_status(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
 
-        let has_switches = status.devices.iter().flatten().any(DeviceStatus::is_alert_switch);
-        self.switches.set_active(&self.api, is_sender && has_switches);
+        if is_sender {
+            for part in &status.parts {
+                part.update_alarm_watch(&self.api, &mut self.switches);
+            }
+        }
         Some(status)
     }
 
@@ -272,7 +274,7 @@ impl AlertSender {
         // While writes are blocked, this board cannot know whether other conditions are resolved.
         let is_blocked = status.conditions.iter().any(Condition::blocks_writes);
         let unknown = self.sent.iter().map(|alert| &alert.condition).filter(|alert| {
-            !is_present(&present, alert) && (is_blocked || subject::is_unknown(alert, status))
+            !is_present(&present, alert) && (is_blocked || is_unknown(alert, status))
         });
         let unknown: Vec<Problem<'_>> = unknown.map(Problem::alone).collect();
         present.extend(unknown);
@@ -304,7 +306,8 @@ impl AlertSender {
         });
 
         for alert in self.sent.iter().map(|it| &it.condition).filter(|it| it.is(SWITCH_ALERT)) {
-            if contains_alert(&silenced, alert) || subject::is_held_off(alert, status) {
+            let is_held_off = status.parts.iter().any(|part| part.is_held_off(alert));
+            if contains_alert(&silenced, alert) || is_held_off {
                 self.silenced.push(alert.clone());
             }
         }
@@ -313,9 +316,12 @@ impl AlertSender {
     /// Forgets that alerts have named a service or a singleton that works again, so that its next
     /// outage is news.
     fn forget_ended_outages(&mut self, status: &ClusterStatus) {
+        let has_ended =
+            |it: &Consequence| status.parts.iter().any(|part| part.has_ended(it, &status.boards));
+
         for alert in &mut self.sent {
             let count = alert.named.len();
-            alert.named.retain(|consequence| !consequence.has_ended(status));
+            alert.named.retain(|consequence| !has_ended(consequence));
             if alert.named.len() < count {
                 self.dirty_keys.extend(sent_key(&alert.condition));
             }

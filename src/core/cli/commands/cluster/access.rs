@@ -12,7 +12,7 @@ use solder_client::rpc::{AccessNewRequest, AccessNewResponse, AccessScopedReques
 use solder_cluster::auth::{Rights, Scope};
 
 use super::access_files::{AccessFiles, FileArgs};
-use super::{access_revoke, devices};
+use super::access_revoke;
 use crate::output::qr;
 use crate::{
     CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, store, values,
@@ -139,8 +139,14 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
 }
 
 async fn new(mut args: NewArgs, session: &Session) -> CliResult {
+    let program = crate::Program::running();
     for device in &args.device {
-        args.prefix.push(devices::token_prefix(device, session).await?);
+        let lookup = program.commands.iter().find_map(|it| it.device_prefix(device, session));
+        let Some(lookup) = lookup else {
+            let message = format!("{} has no devices. Use `solder`", program.name);
+            return Err(CliError::other(message).with_code(ErrorCode::Unsupported));
+        };
+        args.prefix.push(lookup.await?);
     }
 
     let name = &args.name;
@@ -150,7 +156,9 @@ async fn new(mut args: NewArgs, session: &Session) -> CliResult {
     let created = wanted.ensure(session).await?;
     let changed = files.save(created.as_ref()).await?;
     for prefix in args.prefix.iter().chain(&args.read_prefix) {
-        devices::warn_if_open_ended(prefix, session).await;
+        for extension in program.commands {
+            extension.warn_about_prefix(prefix, session).await;
+        }
     }
     if let Some(created) = created.as_ref().filter(|created| created.ttl > 0) {
         let lifetime = format_duration(created.ttl.unsigned_abs(), Rounding::Exact);

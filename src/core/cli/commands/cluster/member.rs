@@ -14,7 +14,7 @@ use solder_client::rpc::{
 };
 
 use super::targets::name_and_id;
-use super::{devices, member_id, peer_url};
+use super::{member_id, peer_url};
 use crate::output::print::MemberListing;
 use crate::support::if_needed::IfNeeded;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, go};
@@ -152,8 +152,12 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
     };
 
     // A failed lookup must not prevent the removal.
-    let outputs_on =
-        if session.as_etcdctl { Ok(Vec::new()) } else { devices::outputs_on(id, session).await };
+    let mut warnings = Vec::new();
+    if !session.as_etcdctl {
+        for extension in crate::Program::running().commands {
+            warnings.extend(extension.removal_warning(id, session).await);
+        }
+    }
 
     let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
     session.print_change(
@@ -167,7 +171,9 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
         true,
     )?;
 
-    devices::warn_about_outputs(outputs_on);
+    for warning in warnings {
+        errln!("{warning}");
+    }
     if !session.as_etcdctl {
         warn_about_card(id, stolen, &response);
     }

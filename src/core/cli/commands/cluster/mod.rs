@@ -8,7 +8,6 @@ pub(crate) mod admin;
 mod auth_check;
 mod card;
 pub(crate) mod check;
-mod devices;
 pub(crate) mod discovery;
 pub(crate) mod endpoint;
 pub(crate) mod invite;

@@ -3,14 +3,12 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use solder_api::status::{
-    BoardState, BoardStatus, ClusterStatus, DeviceProblem, InstanceState, ReceivedStatus,
-};
+use solder_api::status::{BoardState, BoardStatus, ClusterStatus, ReceivedStatus};
 use solder_client::client::{ClientError, ErrorKind};
-use solder_client::rpc::{Condition, conditions};
+use solder_client::rpc::Condition;
 
 use crate::support::systemd::server_down;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Status};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Report, Session, Status};
 
 /// The result of `status`. Its JSON form is the whole response of `/page/overview`.
 #[derive(Serialize)]
@@ -19,13 +17,16 @@ struct StatusReport {
     json: Value,
     #[serde(skip)]
     status: ClusterStatus,
+    /// The lines of the extensions.
+    #[serde(skip)]
+    totals: Vec<String>,
     #[serde(skip)]
     web_ui_hint: String,
 }
 
 impl Report for StatusReport {
     fn write_text(&self, output: &mut Output, _: Format) {
-        write_status(output, &self.status);
+        write_status(output, &self.status, &self.totals);
         output.line("");
         output.single_line(&self.web_ui_hint);
     }
@@ -45,17 +46,14 @@ impl Report for ServerDownReport {
     fn write_text(&self, _: &mut Output, _: Format) {}
 }
 
-fn write_status(output: &mut Output, status: &ClusterStatus) {
+fn write_status(output: &mut Output, status: &ClusterStatus, totals: &[String]) {
     output.single_line(&status.headline);
     if status.is_partial {
         output.line("Devices and services outside your permissions are not checked.");
     }
     output.list(&board_rows(&status.boards), Format::Simple);
-    write_device_totals(output, status);
-    write_service_totals(output, status);
-
-    for singleton in status.singletons.iter().flatten() {
-        output.single_line(format_args!("singleton {}: {}", singleton.unit, singleton.describe()));
+    for line in totals {
+        output.single_line(line);
     }
 
     for Condition { code, severity, subject, details, fix, .. } in &status.conditions {
@@ -98,50 +96,17 @@ fn board_row(board: &BoardStatus, shows_version: bool) -> Vec<String> {
     row
 }
 
-fn write_device_totals(output: &mut Output, status: &ClusterStatus) {
-    let devices = status.device_problems();
-    let count = |problem| devices.iter().filter(|(_, found)| found.contains(&problem)).count();
-    let with_code = |code| status.conditions.iter().filter(|found| found.is(code)).count();
-
-    let states = [
-        (with_code(conditions::SWITCH_ALERT), "with an alert"),
-        (with_code(conditions::SWITCH_DISARMED), "disarmed"),
-        (devices.iter().filter(|(device, _)| device.is_silenced()).count(), "silenced"),
-        (with_code(conditions::THERMOSTAT_OVERRIDDEN), "kept on"),
-        (count(DeviceProblem::Failed), "failed"),
-        (count(DeviceProblem::KeptOff), "kept off"),
-        (count(DeviceProblem::LimitIgnored), "with an ignored limit"),
-        (count(DeviceProblem::Throttled), "throttled"),
-        (count(DeviceProblem::AwaitsValue), "waiting for a value"),
-        (count(DeviceProblem::BoardOffline), "on offline boards"),
-        (count(DeviceProblem::OutOfDate), "unknown"),
-    ];
-    write_totals(output, devices.len(), "device", &states);
-}
-
-fn write_service_totals(output: &mut Output, status: &ClusterStatus) {
-    let Some(instances) = &status.services else { return };
-
-    let down = status.conditions.iter().filter(|condition| condition.is(conditions::SERVICE_DOWN));
-    let drained = instances
-        .iter()
-        .filter(|instance| matches!(instance.state(&status.boards), InstanceState::Drained(_)));
-
-    let states = [(down.count(), "down"), (drained.count(), "drained")];
-    write_totals(output, instances.len(), "service instance", &states);
-}
-
-/// Prints `3 devices: 1 failed`.
-fn write_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
+/// Returns a line of `solder status` such as `3 devices: 1 failed`, unless `count` is 0.
+pub fn status_totals(count: usize, noun: &str, states: &[(usize, &str)]) -> Option<String> {
     if count == 0 {
-        return;
+        return None;
     }
 
     let present = states.iter().filter(|(count, _)| *count > 0);
     let states: Vec<String> = present.map(|(count, state)| format!("{count} {state}")).collect();
     let states = if states.is_empty() { "good".to_owned() } else { states.join(", ") };
     let plural = if count == 1 { "" } else { "s" };
-    output.line(format_args!("{count} {noun}{plural}: {states}"));
+    Some(format!("{count} {noun}{plural}: {states}"))
 }
 
 pub(crate) async fn run(session: &Session) -> CliResult {
@@ -149,10 +114,20 @@ pub(crate) async fn run(session: &Session) -> CliResult {
 
     let invalid =
         |error| CliError::other(format_args!("the server's response is invalid: {error}"));
-    let ReceivedStatus { status, json } = ReceivedStatus::parse(&text).map_err(invalid)?;
+    let received = ReceivedStatus::parse(&text).map_err(invalid)?;
+    let mut totals = Vec::new();
+    for extension in Program::running().commands {
+        totals.extend(extension.status_lines(&received).map_err(invalid)?);
+    }
+    let ReceivedStatus { status, json } = received;
 
     let needs_attention = status.conditions.iter().any(Condition::needs_attention);
-    session.printer().print(&StatusReport { json, status, web_ui_hint: web_ui_hint(session) })?;
+    session.printer().print(&StatusReport {
+        json,
+        status,
+        totals,
+        web_ui_hint: web_ui_hint(session),
+    })?;
 
     if needs_attention {
         return Err(CliError::silent(Status::Error).with_code(ErrorCode::Unhealthy));

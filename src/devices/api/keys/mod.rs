@@ -1,0 +1,118 @@
+//! The rules for the keys under `devices/`. They also apply in builds without the `gpio` feature,
+//! because other boards of the cluster may have devices.
+
+mod command_author;
+pub(super) mod permissions;
+mod rule_limit;
+pub(super) mod writes;
+
+use solder_api::auth::{Caller, Needs};
+use solder_api::codec::ApiResult;
+use solder_api::{Api, CheckedWrite, KeyRules};
+use solder_base::signal::Boxed;
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::rpc::WireEnds;
+use solder_cluster::auth::{Need, Rights};
+use solder_cluster::member::Applied;
+use solder_device_logic::{DEVICES, protected_from_write};
+#[cfg(feature = "gpio")]
+use {
+    super::routes,
+    solder_api::codec::HandlerResult,
+    solder_base::types::{Error, PutRequest},
+    solder_http::Exchange,
+};
+
+use self::rule_limit::RuleLimit;
+
+pub(super) struct DeviceKeyRules {
+    rule_limit: RuleLimit,
+}
+
+impl DeviceKeyRules {
+    pub(super) fn new() -> DeviceKeyRules {
+        DeviceKeyRules { rule_limit: RuleLimit::new() }
+    }
+}
+
+impl KeyRules for DeviceKeyRules {
+    fn prefix(&self) -> &'static str {
+        DEVICES
+    }
+
+    fn put_needs(&self, key: &[u8], value: &[u8]) -> Needs {
+        permissions::put_needs(key, value)
+    }
+
+    fn governing_key(&self, key: Bytes) -> Bytes {
+        permissions::governing_key(key)
+    }
+
+    fn is_reserved(&self, key: &KeyRange) -> bool {
+        protected_from_write(key).is_some()
+    }
+
+    fn check_reserved<'a>(
+        &self,
+        api: &'a Api,
+        client: &'a str,
+        need: &'a Need,
+    ) -> Boxed<'a, ApiResult> {
+        Box::pin(permissions::check_reserved(api, client, need))
+    }
+
+    #[cfg(feature = "gpio")]
+    fn check_switching<'a>(
+        &self,
+        api: &'a Api,
+        token: &'a str,
+        rights: &'a Rights,
+        needs: &'a [Need],
+    ) -> Boxed<'a, ApiResult> {
+        Box::pin(routes::check_switchable(api, token, rights, needs))
+    }
+
+    #[cfg(not(feature = "gpio"))]
+    fn check_switching<'a>(
+        &self,
+        _: &'a Api,
+        token: &'a str,
+        _: &'a Rights,
+        needs: &'a [Need],
+    ) -> Boxed<'a, ApiResult> {
+        Box::pin(async move { permissions::reject_switching(token, needs) })
+    }
+
+    fn write<'a>(
+        &'a self,
+        api: &'a Api,
+        caller: &'a Caller,
+        write: CheckedWrite,
+    ) -> Boxed<'a, ApiResult<Applied>> {
+        Box::pin(writes::check_and_propose(api, caller, &self.rule_limit, write))
+    }
+
+    #[cfg(feature = "gpio")]
+    fn execute_if_cut_off<'a>(
+        &self,
+        api: &'a Api,
+        caller: &'a Caller,
+        put: &'a PutRequest,
+        exchange: &'a Exchange<'_>,
+    ) -> Boxed<'a, HandlerResult<bool>> {
+        Box::pin(routes::execute_if_cut_off(api, caller, put, exchange))
+    }
+
+    #[cfg(feature = "gpio")]
+    fn withdraw_revoked<'a>(&self, api: &'a Api) -> Boxed<'a, Result<(), Error>> {
+        Box::pin(routes::withdraw_revoked_commands(api))
+    }
+
+    fn automations_in<'a>(
+        &self,
+        api: &'a Api,
+        range: KeyRange,
+    ) -> Boxed<'a, ApiResult<Vec<(Bytes, WireEnds)>>> {
+        Box::pin(permissions::automations_in(api, range))
+    }
+}

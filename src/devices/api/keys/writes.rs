@@ -1,0 +1,200 @@
+//! Checks and proposes a client's write to the keys of devices. At any depth of a transaction:
+//!
+//! - A limit with a lease is rejected.
+//! - A put to the key with a device's state is rejected, because its board would revert it.
+//! - A new rule for a board that has too many is rejected. See `rule_limit`.
+//! - A command (a put to a device's key `set`) records its client. See `command_author`.
+//! - A command for the safe level gets through although the store is full, or this board is cut
+//!   off. See `routes::raw_commands`.
+
+use solder_api::auth::Caller;
+use solder_api::codec::{ApiError, ApiResult, Code};
+use solder_api::{Api, CheckedWrite};
+use solder_base::types::reserved::MIRROR_PREFIX;
+use solder_base::types::{Command, KeyRange, Outcome, PutRequest, TxnOp, TxnRequest};
+use solder_cluster::member::{Applied, Cluster};
+use solder_device_logic::{BoardList, DeviceName, KeyPart};
+
+use super::command_author;
+use super::permissions::{COMMAND_BYTES_MAX, client_name};
+use super::rule_limit::RuleLimit;
+#[cfg(feature = "gpio")]
+use crate::api::routes::propose_commands;
+
+/// What a write does to devices.
+#[derive(Default)]
+pub(crate) struct DeviceWrites {
+    /// The commands in all branches. Their meaning depends on the kind of device.
+    pub(crate) commands: Vec<(DeviceName, String)>,
+    /// The store decides whether the commands apply, because of a comparison or a lease.
+    pub(crate) is_conditional: bool,
+    /// The write does more than command devices and read single keys of devices.
+    pub(crate) has_other_effects: bool,
+    has_leased_limit: bool,
+    has_automation: bool,
+    /// The devices to whose state it puts a value.
+    states: Vec<DeviceName>,
+    /// It includes the checkpoint of a mirror.
+    is_from_mirror: bool,
+}
+
+impl DeviceWrites {
+    #[cfg(feature = "gpio")]
+    pub(crate) fn of_put(put: &PutRequest) -> DeviceWrites {
+        let mut writes = DeviceWrites::default();
+        writes.add_put(put);
+        writes
+    }
+
+    fn of(command: &Command) -> DeviceWrites {
+        let mut writes = DeviceWrites::default();
+        match command {
+            Command::Put(put) => writes.add_put(put),
+            Command::Txn(txn) => writes.add_txn(txn),
+            _ => writes.has_other_effects = true,
+        }
+        writes
+    }
+
+    fn add_put(&mut self, put: &PutRequest) {
+        self.is_from_mirror |= put.key.starts_with(MIRROR_PREFIX.as_bytes());
+
+        let is_leased = !put.lease.is_none();
+        match DeviceName::from_key(&put.key) {
+            Some((device, KeyPart::Set)) => {
+                let command = String::from_utf8_lossy(&put.value).into_owned();
+                self.commands.push((device, command));
+                self.is_conditional |= is_leased;
+            }
+            // A client may name itself along with its command.
+            Some((_, KeyPart::Asked)) if put.value.len() <= COMMAND_BYTES_MAX => {}
+            Some((_, KeyPart::Limit)) if is_leased => self.has_leased_limit = true,
+            Some((device, KeyPart::State)) => {
+                self.states.push(device);
+                self.has_other_effects = true;
+            }
+            Some((_, part)) if part.is_automation() => {
+                self.has_automation = true;
+                self.has_other_effects = true;
+            }
+            _ => self.has_other_effects = true,
+        }
+    }
+
+    fn add_txn(&mut self, txn: &TxnRequest) {
+        self.is_conditional |= !txn.compare.is_empty() || !txn.failure.is_empty();
+        for compare in &txn.compare {
+            self.add_read(&compare.range);
+        }
+
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Put(put) => self.add_put(put),
+                TxnOp::Txn(nested) => self.add_txn(nested),
+                TxnOp::Range(read) => self.add_read(&read.range),
+                TxnOp::DeleteRange(_) => self.has_other_effects = true,
+            }
+        }
+    }
+
+    /// Other reads could cover hidden keys, which a write from the reserve does not filter out.
+    fn add_read(&mut self, range: &KeyRange) {
+        self.has_other_effects |= !range.is_single() || DeviceName::from_key(&range.key).is_none();
+    }
+}
+
+pub(super) async fn check_and_propose(
+    api: &Api,
+    caller: &Caller,
+    rule_limit: &RuleLimit,
+    write: CheckedWrite,
+) -> ApiResult<Applied> {
+    let writes = DeviceWrites::of(&write);
+
+    // The limit would disappear with the lease, and the output would come on. The state machine
+    // must not make this check, because older members apply such a write.
+    if writes.has_leased_limit {
+        let reason = "a limit cannot have a lease, because it must not expire. Write the key \
+                      without a lease or TTL";
+        return Err(ApiError::new(Code::InvalidArgument, reason));
+    }
+
+    // A mirror from a cluster with the same names must still copy its other keys.
+    if !writes.states.is_empty() && !writes.is_from_mirror {
+        reject_reported_states(api, &writes.states).await?;
+    }
+    let _permit = if writes.has_automation {
+        api.check_command(&write)?;
+        rule_limit.admit(&api.member, &write).await?
+    } else {
+        None
+    };
+
+    if writes.commands.is_empty() {
+        return api.propose(write).await;
+    }
+    write_commands(api, caller, write, &writes).await
+}
+
+/// Fails if a member reports one of these devices. Other programs may keep their own keys under
+/// `devices/`, as they can in etcd.
+async fn reject_reported_states(api: &Api, devices: &[DeviceName]) -> ApiResult {
+    let members = Cluster::new(&api.member).named_members();
+    for device in devices.iter().filter(|it| members.values().any(|name| *name == it.board)) {
+        let (rows, _) =
+            api.member.read_local(KeyRange::single(BoardList::key(&device.board))).await?;
+        let list = rows.first().and_then(|row| BoardList::parse(&row.value));
+        let listed = list.filter(|list| !list.member.is_empty()).and_then(|list| list.devices);
+
+        if listed.is_some_and(|listed| listed.contains_key(&device.name)) {
+            let reason = format!(
+                "devices/{device} is the state that its board reports. To send a command, write \
+                 to devices/{device}/set, or run `solder gpio set`"
+            );
+            return Err(ApiError::new(Code::InvalidArgument, reason));
+        }
+    }
+    Ok(())
+}
+
+/// A put is proposed as a transaction, and so has the outcome of a transaction.
+async fn write_commands(
+    api: &Api,
+    caller: &Caller,
+    write: CheckedWrite,
+    writes: &DeviceWrites,
+) -> ApiResult<Applied> {
+    api.check_command(&write)?;
+    let txn = write.to_txn();
+
+    let named = match caller {
+        Caller::Trusted | Caller::Unauthenticated(_) => None,
+        _ => command_author::add(&txn, &client_name(api, caller, "")),
+    };
+    let Some(named) = named else {
+        // A command without its author would outlive the revocation of the token.
+        if matches!(caller, Caller::Access(grant) if !grant.rights.is_unrestricted()) {
+            let reason = "the transaction has too many operations, because each device command \
+                          counts twice for this access token. Split it";
+            return Err(ApiError::new(Code::InvalidArgument, reason));
+        }
+        return propose_commands(api, caller, write.replace(txn), writes).await;
+    };
+
+    let mut applied = propose_commands(api, caller, write.replace(named), writes).await?;
+    if let Outcome::Txn(outcome) = &mut applied.outcome {
+        command_author::remove_outcomes(&txn, outcome.succeeded, &mut outcome.parts);
+    }
+    Ok(applied)
+}
+
+/// A board without devices only stores the commands.
+#[cfg(not(feature = "gpio"))]
+async fn propose_commands(
+    api: &Api,
+    _: &Caller,
+    write: CheckedWrite,
+    _: &DeviceWrites,
+) -> ApiResult<Applied> {
+    api.propose(write).await
+}

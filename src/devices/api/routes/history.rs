@@ -1,0 +1,133 @@
+//! Serves the history of a device, fetching it from the device's board if necessary:
+//! `/page/past?device=hall/temperature`. Add `&hours=24` to limit the measurements to that period.
+//!
+//! ```text
+//! {"measured":[[1766600100,21.6,20.9,22]],"changes":[[1766600160,"on","phone"]]}
+//! ```
+//!
+//! Each entry starts with a Unix time. A measurement then has the last, lowest and highest value of
+//! its interval. A change has the new state and its cause.
+//!
+//! `events` lists the changes together with the holds. Each event is an object with `at_s`
+//! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`. A working
+//! sensor also has `running`, the measurement of the interval that has not ended yet.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use solder_api::overview::check_origin;
+use solder_base::signal::Boxed;
+use solder_base::types::KeyRange;
+use solder_cluster::auth::Need;
+use solder_device_logic::{DeviceName, KeyPart};
+use solder_device_runtime::{DeviceHistory, StateChange};
+
+use super::{
+    Api, ApiError, ApiResult, Caller, Code, DEVICE_LIST, Exchange, HandlerResult, bad_request, view,
+};
+use solder_api::codec::query;
+use solder_api::codec::text::send_json;
+use solder_api::lists::List;
+use solder_api::peers;
+
+/// Longer than any board keeps its history.
+const HOURS_MAX: u32 = 24 * 8;
+
+const SECONDS_PER_HOUR: i64 = 60 * 60;
+
+/// A request to another board. Boards of different versions exchange these names.
+#[derive(Serialize, Deserialize)]
+enum BoardCall {
+    /// What `/page/past` returns for one of the board's own devices.
+    DeviceHistory { name: String, hours: u32 },
+}
+
+pub(crate) fn serve_board_call<'a>(
+    api: &'a Api,
+    body: &str,
+) -> Option<Boxed<'a, ApiResult<Value>>> {
+    let BoardCall::DeviceHistory { name, hours } = serde_json::from_str(body).ok()?;
+    Some(Box::pin(async move { own_history(api, &name, hours).await }))
+}
+
+pub(crate) async fn handle_history(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    check_origin(exchange)?;
+    let query = query::parse_strict(exchange.query(), &["device", "hours", "here"])?;
+    let name = query.first("device").unwrap_or_default();
+    let device = DeviceName::parse(name).ok_or_else(|| {
+        bad_request(format!("invalid device name {name:?}. Use BOARD/NAME, such as kitchen/lamp"))
+    })?;
+    api.require(caller, Need::Read(KeyRange::single(device.key(&KeyPart::State)))).await?;
+
+    let hours: u32 = match query.first("hours") {
+        None => HOURS_MAX,
+        Some(text) => {
+            text.parse().map_err(|_| bad_request("hours must be a whole number, such as 24"))?
+        }
+    };
+
+    if device.board == api.member.name() {
+        let build = async { Ok(List::json(&own_history(api, &device.name, hours).await?)) };
+        return api.send_list(DEVICE_LIST, caller, exchange, build).await;
+    }
+    if query.flag("here")? {
+        // The request was forwarded here, but names another board, as it does just after a rename.
+        // Forwarding it again could send it back to this board.
+        let reason = format!("board {} does not have device {name}", api.member.name());
+        return Err(ApiError::new(Code::Unavailable, reason).into());
+    }
+    send_json(exchange, forward(api, &device, hours).await?).await
+}
+
+/// Returns the history of one of this board's devices.
+async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<Value> {
+    let view = view(api)?;
+    if let Some(agent) = view.agent().filter(|agent| agent.has_started()) {
+        view.history().catch_up(agent).await;
+    }
+
+    let period_s = i64::from(hours) * SECONDS_PER_HOUR;
+    let history = view.history().query(name, period_s).await;
+    let mut response = history_json(&history);
+    if let Some((at_s, sample)) = view.history().running_sample(name) {
+        response["running"] = json!([at_s, sample.last, sample.low, sample.high]);
+    }
+    Ok(response)
+}
+
+/// Fetches the history from the device's board.
+async fn forward(api: &Api, device: &DeviceName, hours: u32) -> ApiResult<Value> {
+    let call = BoardCall::DeviceHistory { name: device.name.clone(), hours };
+    let response = peers::get_from_board(&api.member, &device.board, &call).await;
+    response.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))
+}
+
+fn history_json(history: &DeviceHistory) -> Value {
+    let measured: Vec<Value> = history
+        .samples
+        .iter()
+        .map(|(at, sample)| json!([at, sample.last, sample.low, sample.high]))
+        .collect();
+
+    let mut changes = Vec::new();
+    let mut events = Vec::new();
+    for (at_s, change) in &history.changes {
+        let StateChange { state, by, detail, wanted_by, omitted } = change;
+        if !change.is_hold() {
+            changes.push(json!([at_s, state, by]));
+        }
+        events.push(json!({
+            "at_s": at_s,
+            "state": state,
+            "by": by,
+            "detail": detail,
+            "wanted_by": wanted_by,
+            "omitted": omitted,
+        }));
+    }
+
+    json!({ "measured": measured, "changes": changes, "events": events })
+}

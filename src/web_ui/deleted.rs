@@ -1,0 +1,101 @@
+//! Lists deleted keys whose values may still be in the history. The store has no index of deleted
+//! keys, so this scans the history.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use solder_base::types::{Bytes, KeyRange, Revision, hex};
+use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
+
+use super::tree::text;
+use super::{
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, SEARCH_LIST, open_folder,
+    query,
+};
+use solder_api::lists::List;
+
+/// The maximum length of the list. People do not read more.
+const ENTRIES_MAX: usize = 100;
+
+/// The time limit for the scan. People do not wait longer, and it is enough for a few hundred
+/// thousand changes.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The maximum number of deleted keys to track during the scan: about 1 MB for typical key lengths.
+const TRACKED_MAX: usize = 10_000;
+
+const WATCH: WatchId = WatchId(0);
+
+/// Sends the deleted keys under the prefix `below`, the most recently deleted first.
+pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let query = query::parse_strict(exchange.query(), &["below"])?;
+    let (prefix, readable) = open_folder(api, caller, &query).await?;
+
+    let build = Box::pin(build_list(api, &prefix, &readable));
+    api.send_list(SEARCH_LIST, caller, exchange, build).await
+}
+
+async fn build_list(api: &Api, prefix: &[u8], readable: &[Bytes]) -> ApiResult<List> {
+    let started = Instant::now();
+    let mut deleted = Vec::new();
+    for part in readable {
+        deleted.extend(scan_history(api, KeyRange::prefix(part), started).await?);
+        deleted.sort_by_key(|(_, revision)| Reverse(*revision));
+        deleted.truncate(ENTRIES_MAX);
+    }
+
+    let mut entries = Vec::new();
+    for (key, revision) in &deleted {
+        let name = text(&key[prefix.len()..]);
+        entries.push(json!({ "key": hex(key), "text": name, "deleted": revision.0 }));
+    }
+    Ok(List::json(&json!({ "entries": entries })))
+}
+
+/// Replays the history of `range` through a watch. Returns the keys whose last change is a deletion
+/// (a tombstone), each with the revision of that deletion.
+async fn scan_history(
+    api: &Api,
+    range: KeyRange,
+    started: Instant,
+) -> ApiResult<BTreeMap<Bytes, Revision>> {
+    let mut stream = api.member.watch_stream();
+    stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
+
+    // The progress message with this ID arrives after all changes.
+    let mut end_marker = WatchId(1);
+    stream.request_progress(end_marker);
+
+    let mut tombstones = BTreeMap::new();
+    loop {
+        let message = stream.next().await?;
+
+        // The start of the history is compacted. Restart after the compacted revision, with a new
+        // end marker, so that a progress message for the old watch cannot end the scan.
+        if let WatchUpdate::Compacted(oldest) = message.payload {
+            stream.create(WATCH, changes_after(range.clone(), oldest))?;
+            end_marker = WatchId(end_marker.0 + 1);
+            stream.request_progress(end_marker);
+            continue;
+        }
+        if message.watch == end_marker {
+            return Ok(tombstones);
+        }
+
+        for event in into_events(message.payload).unwrap_or_default() {
+            let record = &event.record;
+            if record.tombstone {
+                tombstones.insert(record.key.clone(), record.rev.main);
+            } else {
+                tombstones.remove(&record.key);
+            }
+        }
+
+        if started.elapsed() > SCAN_TIMEOUT || tombstones.len() > TRACKED_MAX {
+            let reason = "the history is too large to search. Open the key's folder and try again";
+            return Err(ApiError::new(Code::ResourceExhausted, reason));
+        }
+    }
+}

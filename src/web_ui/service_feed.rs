@@ -1,0 +1,122 @@
+//! Turns the service catalog into the events of one open web UI.
+//!
+//! The catalog only signals that something has changed. So the feed remembers the entries that it
+//! has sent, and sends the differences. It shares those entries with the catalog.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use futures_lite::future::yield_now;
+use serde_json::json;
+use solder_base::types::Bytes;
+use solder_service_runtime::{Entry, Listing};
+
+use super::{Api, ApiError};
+use solder_api::codec::text::json_text;
+use solder_services::api::catalog;
+use solder_services::api::status::{InstanceStatus, list_under};
+
+/// The minimum time between two updates, each of which compares all instances.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The delay after a failure to read the catalog.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Keeps a typical event below the connection's buffer size.
+const EVENT_ITEMS_MAX: usize = 100;
+
+/// Encoding all instances without yielding would delay device commands.
+const ITEMS_PER_POLL: usize = 25;
+
+pub(super) struct ServiceFeed {
+    /// The keys that the client may read.
+    prefixes: Vec<Bytes>,
+    /// What the web UI shows. `None` at first, and after a failure.
+    sent: Option<Listing>,
+    next_update: Instant,
+}
+
+impl ServiceFeed {
+    pub(super) fn new(prefixes: Vec<Bytes>) -> ServiceFeed {
+        ServiceFeed { prefixes, sent: None, next_update: Instant::now() }
+    }
+
+    /// Waits until `update` should be called. Cancel-safe.
+    pub(super) async fn changed(&self, api: &Api) {
+        Timer::at(self.next_update).await;
+        if let Some(sent) = &self.sent {
+            catalog(api).changed(None, sent.index).await;
+        }
+    }
+
+    /// Returns the names and data of the events that bring the web UI up to date.
+    pub(super) async fn update(&mut self, api: &Api) -> Vec<(&'static str, String)> {
+        let previous = self.sent.take();
+        let current = match list_under(api, &self.prefixes).await {
+            Ok(current) => current,
+            Err(error) => {
+                // The stream continues, because users must still be able to switch devices.
+                self.next_update = Instant::now() + RETRY_DELAY;
+                let failure = json!({ "show": "services", "why": ApiError::from(error).text() });
+                return vec![("denied", failure.to_string())];
+            }
+        };
+
+        let events = match previous {
+            Some(previous) => {
+                change_events(&differences(&previous.entries, &current.entries).await)
+            }
+            None => initial_events(&differences(&[], &current.entries).await),
+        };
+        self.sent = Some(current);
+        self.next_update = Instant::now() + UPDATE_INTERVAL;
+        events.into_iter().map(|data| ("services", data)).collect()
+    }
+}
+
+/// Returns the JSON of each instance that was added, changed or removed.
+async fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
+    let mut unmatched = BTreeMap::new();
+    for entry in previous {
+        unmatched.insert((&entry.id, &entry.board), entry);
+    }
+
+    let mut items = Vec::new();
+    for entry in current {
+        let before = unmatched.remove(&(&entry.id, &entry.board));
+        if before
+            .is_none_or(|before| !Rc::ptr_eq(before, entry) && before.instance != entry.instance)
+        {
+            items.push(json_text(&InstanceStatus::of(entry)));
+            if items.len().is_multiple_of(ITEMS_PER_POLL) {
+                yield_now().await;
+            }
+        }
+    }
+
+    items.extend(unmatched.values().map(|entry| json_text(&InstanceStatus::removed(entry))));
+    items
+}
+
+/// Encodes the whole list. Even an empty list needs an event, which clears the web UI's list.
+fn initial_events(items: &[String]) -> Vec<String> {
+    let mut chunks = items.chunks(EVENT_ITEMS_MAX);
+    let mut events = Vec::new();
+    loop {
+        let chunk = chunks.next().unwrap_or_default().join(",");
+        let is_first = events.is_empty();
+        let has_more = chunks.len() > 0;
+        events.push(format!(r#"{{"all":{is_first},"more":{has_more},"items":[{chunk}]}}"#));
+
+        if !has_more {
+            return events;
+        }
+    }
+}
+
+fn change_events(items: &[String]) -> Vec<String> {
+    let encode = |chunk: &[String]| format!(r#"{{"items":[{}]}}"#, chunk.join(","));
+    items.chunks(EVENT_ITEMS_MAX).map(encode).collect()
+}
