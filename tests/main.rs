@@ -6,6 +6,8 @@
 mod api;
 mod cli;
 mod cluster;
+#[path = "core/config/mod.rs"]
+mod config;
 mod daemon;
 mod devices;
 #[expect(dead_code, reason = "tests need only the list of extensions")]

@@ -9,7 +9,7 @@ mod commands;
 #[cfg(feature = "gpio")]
 mod definitions;
 mod server;
-mod settings;
+pub mod settings;
 #[cfg(feature = "gpio")]
 mod suggestions;
 

@@ -17,6 +17,7 @@ use solder_service_runtime::{
 };
 
 use crate::Services;
+use crate::settings::HasServices as _;
 
 impl Part for Services {
     fn instance_prefix(&self) -> Option<&'static str> {
@@ -64,7 +65,7 @@ impl Part for Services {
     /// Lists the commands that add this board's services again. Service checks are stored in a
     /// file in the data directory, not in the snapshot, so a service that the file lacks is lost.
     fn advice_after_restore(&self, outcome: &RestoreOutcome<'_>) -> Option<String> {
-        let configured = &outcome.settings.services.services;
+        let configured = &outcome.settings.services().services;
         let commands = outcome.backup.contents.keys.values().filter_map(|record| {
             let (id, board) = parse_instance_key(&record.key)?;
             let instance = Instance::parse(&record.value)?;

@@ -7,7 +7,7 @@ pub mod api;
 mod backup;
 mod commands;
 mod server;
-mod settings;
+pub mod settings;
 mod singleton;
 
 /// The extension. Each module implements one of the core's traits for it.

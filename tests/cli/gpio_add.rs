@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use serde_json::json;
-use solder_config::device_keys;
+use solder_devices::settings::device_keys;
 use test_support::files::file_names;
 use test_support::server::free_address;
 use test_support::{Service, assert_contains, assert_fields, golden, wait};

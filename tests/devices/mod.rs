@@ -31,6 +31,7 @@ mod restart_loops;
 mod rule_limit;
 mod rust_client;
 mod sensor_recipes;
+mod settings;
 mod status;
 mod timers;
 mod views;

@@ -11,6 +11,7 @@ mod lease;
 mod lists;
 mod load;
 mod rust_client;
+mod settings;
 mod singletons;
 mod status;
 mod views;

@@ -17,6 +17,7 @@ use solder_base::types::Bytes;
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::startup::ClusterSummary;
+use solder_config::Sections;
 use solder_process::{CliError, CliResult, systemd};
 
 use crate::board_part::BoardPart;
@@ -47,10 +48,10 @@ impl LocalCa {
 
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of
 /// `solder serve`.
-pub fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
+pub fn read_local(dir: Option<&Path>, sections: Sections) -> CliResult<LocalCa> {
     let dir = match dir {
         Some(dir) => dir.to_owned(),
-        None => systemd::settings::data_dir()?,
+        None => systemd::settings::data_dir(sections)?,
     };
 
     let _owner = act_as_owner(&dir).map_err(|error| CliError::file(&dir, &error))?;

@@ -26,6 +26,7 @@ use solder_cluster::board::record::{self, BoardName, Scope};
 use solder_cluster::board::swap::{self, ContentSwap};
 use solder_cluster::board::{has_data, tls_dir};
 use solder_cluster::startup;
+use solder_config::Sections;
 use solder_peer::TlsIdentity;
 use solder_process::{CliError, CliResult, Progress};
 use solder_replica::snapshot::SnapshotError;
@@ -89,15 +90,11 @@ fn lock(dir: &Path) -> io::Result<ContentSwap> {
 impl Replacement {
     /// Accepts the new data and returns the path of the backup. Deletes the backup if no client
     /// ever used that store.
-    pub fn commit(self) -> Option<PathBuf> {
+    pub fn commit(self, sections: Sections) -> Option<PathBuf> {
         // If the store cannot be read, it counts as used and is kept.
         let no_discovery_token = "";
         let evidence_of_use = act_as_owner(&self.backup).map(|_owner| {
-            startup::find_store_use(
-                &self.backup,
-                no_discovery_token,
-                Some(&solder_config::DeviceKeyLayout),
-            )
+            startup::find_store_use(&self.backup, no_discovery_token, sections.device_keys())
         });
         // A relative link leads nowhere from inside the backup, so its store seems to be missing.
         let db = self.backup.join("db");
@@ -395,7 +392,7 @@ mod tests {
         std::os::unix::fs::symlink("../disk", dir.join("db")).unwrap();
         fs::write(dir.join("db/data.mdb"), "old").unwrap();
 
-        let backup = replace(&dir, owner_of(&dir), |_| Ok(())).unwrap().commit();
+        let backup = replace(&dir, owner_of(&dir), |_| Ok(())).unwrap().commit(Sections::NONE);
 
         assert!(backup.is_some_and(|backup| backup.join("db/data.mdb").exists()));
     }
@@ -412,7 +409,7 @@ mod tests {
         assert!(names(&dir).is_empty());
 
         fs::write(dir.join("LOCK"), "").unwrap();
-        assert_eq!(clear().commit(), None);
+        assert_eq!(clear().commit(Sections::NONE), None);
         assert_eq!(names(parent.path()), ["solder"]);
     }
 }

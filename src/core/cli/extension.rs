@@ -1,6 +1,7 @@
 //! What an extension implements to add commands.
 
-use std::ffi::OsString;
+use std::ffi::{OsString, c_int};
+use std::io;
 
 use clap::ArgMatches;
 use clap::error::ErrorKind;
@@ -9,6 +10,7 @@ use solder_api::status::ReceivedStatus;
 use solder_base::signal::Boxed;
 use solder_base::types::Bytes;
 use solder_client::rpc::WireEnds;
+use solder_config::{ProgramSettings, Settings, Sources};
 
 use crate::{CliResult, Context, Session};
 
@@ -69,6 +71,29 @@ pub trait Commands: Sync {
     /// Runs before a member is removed, and returns a warning to print afterwards.
     fn removal_warning<'a>(&self, _member: u64, _: &'a Session) -> Boxed<'a, Option<String>> {
         Box::pin(ready(None))
+    }
+
+    /// Runs in `solder serve`, after the crash handler is installed and before the server starts.
+    fn before_serving(&self, _: &Settings, _: &Sources) {}
+
+    /// From now on, a crash or a kill must leave the outputs that these sources define safe. A
+    /// reload calls this on a board with devices.
+    fn arm_fail_safe(&self, _: &Sources) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Runs in the server's signal handler, so it may only call async-signal-safe functions. It may
+    /// replace the process, which must then end with [`die_of`](crate::crash::die_of).
+    fn on_crash(&self, _signal: c_int) {}
+
+    /// Makes the outputs safe that `old` has, and that `new` removes or redefines. Skips those that
+    /// `skipped` defines in the same way. `solder copy-config` calls this as root, before a start.
+    fn retire_outputs(
+        &self,
+        _old: &ProgramSettings,
+        _new: &ProgramSettings,
+        _skipped: Option<&ProgramSettings>,
+    ) {
     }
 
     /// Returns the key of a rule that `solder access revoke --wires` removes, or `None` if the

@@ -52,17 +52,18 @@ use self::commands::cluster::{discovery, join, login, restore, snapshot};
 pub use self::commands::keys::put::read_value;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 pub use self::commands::server::check_config::print_new_warnings;
+pub use self::commands::server::crash;
+use self::commands::server::flags::ServerFlags;
+pub use self::commands::server::flags::sections;
 use self::commands::server::{
     as_etcd, check_config, check_downgrade, copy_config, purge_warning, reload, serve,
     upgrade_lock, wal,
 };
-#[cfg(feature = "gpio")]
-pub use self::commands::server::{crash, running_config};
 pub use self::extension::{Action, Commands, NamedList, Outline, Tip};
 pub use self::output::Output;
 pub use self::output::print::Format;
 use self::output::print::Response;
-use self::output::printer::print_notice;
+pub use self::output::printer::print_notice;
 pub use self::output::printer::{Printer, Report};
 use self::output::{error_format, help};
 use self::parser::ParsedCommand;
@@ -80,7 +81,7 @@ enum Command {
     /// Run the server
     ///
     /// The server accepts etcd's flags. By default, it listens for clients on 127.0.0.1:2379.
-    Serve(solder_config::Flags),
+    Serve(ServerFlags),
     /// Join a cluster using an invite URL, or replace a dead SD card
     ///
     /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd
@@ -197,26 +198,6 @@ enum Command {
     Man(help::ManArgs),
 }
 
-struct Cli;
-
-impl clap::CommandFactory for Cli {
-    fn command() -> clap::Command {
-        tree::as_defined(false)
-    }
-
-    fn command_for_update() -> clap::Command {
-        tree::as_defined(false)
-    }
-}
-
-mod argument_file {
-    use std::ffi::OsString;
-
-    pub(crate) fn expand(args: Vec<OsString>) -> crate::CliResult<Vec<OsString>> {
-        crate::Program::running().expand_arguments(args)
-    }
-}
-
 /// A parsed command of the core or of an extension.
 enum AnyCommand {
     Core(Box<Command>),
@@ -321,7 +302,9 @@ const READING_COMMANDS: &[&str] = &[
 fn run(command: Command, dialect: Dialect, context: Context) -> CliResult {
     let printer = context.printer;
     match command {
-        Command::Serve(flags) => serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon),
+        Command::Serve(ServerFlags(flags)) => {
+            serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon)
+        }
         Command::Join(args) => join::run(args, printer),
         Command::Backup(backup) => snapshot::full::run(backup, context.globals, printer),
         Command::Restore(args) => restore::run(&args, printer),

@@ -18,7 +18,8 @@ use crate::output::error_format;
 use crate::output::help::{self, Topic};
 use crate::support::{flags, secrets, tips, values};
 use crate::{
-    AnyCommand, CliError, CliResult, Command, ErrorCode, GlobalArgs, Program, Status, tree,
+    AnyCommand, CliError, CliResult, Command, ErrorCode, GlobalArgs, Program, Status, sections,
+    tree,
 };
 
 /// As large as the main thread's stack. An unoptimized parser overflows the default size.
@@ -60,7 +61,7 @@ pub(crate) fn parse_pruned(args: &[OsString], as_etcdctl: bool) -> Option<Parsed
     }
 
     // If this word is really the value of a flag, as in `--user lock get a`, the attempt fails.
-    let args = solder_config::normalize_args(args.to_vec());
+    let args = solder_config::normalize_args(args.to_vec(), sections());
     let name = words(&args).find(|word| tree::has_command(word))?;
 
     let parsed = parse_with(tree::pruned(name, as_etcdctl)?, args);
@@ -70,7 +71,7 @@ pub(crate) fn parse_pruned(args: &[OsString], as_etcdctl: bool) -> Option<Parsed
 pub(crate) fn parse_full(args: Vec<OsString>, as_etcdctl: bool) -> ParsedLine {
     let tree = tree::full(as_etcdctl);
     let args = flags::normalize_dashes(args.into_iter(), &tree);
-    parse_with(tree, solder_config::normalize_args(args))
+    parse_with(tree, solder_config::normalize_args(args, sections()))
 }
 
 /// The arguments after the program's name that are valid UTF-8.
@@ -215,8 +216,15 @@ fn usage_error(
         return CliError::new(status, message).json_only();
     }
 
+    // A line without a command may be meant for `serve`.
+    let may_be_setting = error.kind() == ErrorKind::UnknownArgument
+        && matches!(command.as_str(), "" | "serve" | "check-config");
+
     let error = tips::with_tip(error, tree.get_name(), &command);
-    let text = secrets::hide_argument(error).render().to_string();
+    let mut text = secrets::hide_argument(error).render().to_string();
+    if may_be_setting && sections().is_empty() {
+        text += solder_config::USE_SOLDER;
+    }
     CliError::new(status, text.strip_prefix("error: ").unwrap_or(&text).trim_end())
 }
 

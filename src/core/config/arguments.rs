@@ -1,16 +1,16 @@
-//! Command-line flags for settings. Generates clap's arguments from the table in `keys.rs`.
+//! Command-line flags for settings. Generates clap's arguments from the keys.
 //!
 //! A `Key` describes one setting. A *switch* is a boolean setting whose flag needs no value.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_cluster::join::JoinUrl;
 
-use crate::{Handling, KEYS, Key};
+use crate::{Handling, Key, Sections};
 
 /// Whose conventions the server follows. They are etcd's if the executable is named `etcd`, and is
 /// started without `serve`.
@@ -24,7 +24,7 @@ pub enum Dialect {
     Etcd,
 }
 
-/// The flags that were given, as written. Flatten it into a command that takes settings.
+/// The flags that were given, as written.
 #[derive(Clone, derive_more::Debug, Default)]
 pub struct Flags {
     /// The values, keyed by the name or alias that the user typed.
@@ -39,15 +39,8 @@ impl Flags {
     /// Builds the flags for a command other than `serve` from names and values. Skips values that
     /// are `None`.
     pub fn from_pairs(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
-        let mut values = BTreeMap::new();
-        for (name, text) in pairs {
-            assert!(Key::find(name).is_some(), "there is no key {name}");
-            if let Some(text) = text {
-                values.insert(name, text);
-            }
-        }
-
-        Flags { values, ..Flags::default() }
+        let values = pairs.into_iter().filter_map(|(name, text)| Some((name, text?)));
+        Flags { values: values.collect(), ..Flags::default() }
     }
 
     pub fn with_dialect(self, dialect: Dialect) -> Flags {
@@ -65,22 +58,16 @@ impl Flags {
     }
 }
 
-impl FromArgMatches for Flags {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Flags, clap::Error> {
-        let names = KEYS.iter().flat_map(Key::names);
-        let pairs = names.map(|name| (name, matches.get_one::<String>(name).cloned()));
-        Ok(Flags::from_pairs(pairs))
+/// Converts from and to clap.
+impl Flags {
+    pub fn from_matches(matches: &ArgMatches, sections: Sections) -> Flags {
+        let names = sections.key_names();
+        Flags::from_pairs(names.map(|name| (name, matches.get_one::<String>(name).cloned())))
     }
 
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.values.extend(Flags::from_arg_matches(matches)?.values);
-        Ok(())
-    }
-}
-
-impl Args for Flags {
-    fn augment_args(mut command: Command) -> Command {
-        for key in KEYS {
+    /// Adds a flag for each key to a command that takes settings.
+    pub fn add_to(mut command: Command, sections: Sections) -> Command {
+        for key in sections.keys() {
             for name in key.names() {
                 command = command.arg(clap_arg(key, name));
             }
@@ -92,10 +79,6 @@ impl Args for Flags {
              Flags override variables, variables override the file, and the file overrides the \
              board profile.",
         )
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Flags::augment_args(command)
     }
 }
 
@@ -133,9 +116,12 @@ fn clap_arg(key: &'static Key, name: &'static str) -> Arg {
 ///   only to known flags of commands that take settings. Flag values are not changed.
 /// - `solder serve URL` becomes `solder serve --discovery URL`.
 /// - Settings without a command imply `serve`.
-pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub fn normalize_args(
+    arguments: impl IntoIterator<Item = OsString>,
+    sections: Sections,
+) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
-    if implies_serve(&arguments) {
+    if implies_serve(&arguments, sections) {
         arguments.insert(1, "serve".into());
     }
 
@@ -144,13 +130,13 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
     if takes_settings {
         // The settings follow the program's name and the command.
         let settings = arguments.split_off(2);
-        arguments.extend(normalize_settings(settings));
+        arguments.extend(normalize_settings(settings, sections));
     }
     arguments
 }
 
 /// Normalizes the arguments of a command that takes settings.
-fn normalize_settings(arguments: Vec<OsString>) -> Vec<OsString> {
+fn normalize_settings(arguments: Vec<OsString>, sections: Sections) -> Vec<OsString> {
     let mut normalized = Vec::new();
     let mut arguments = arguments.into_iter().peekable();
 
@@ -159,7 +145,7 @@ fn normalize_settings(arguments: Vec<OsString>) -> Vec<OsString> {
         if text.is_some_and(JoinUrl::looks_like_url) {
             normalized.push("--discovery".into());
         }
-        let Some((key, flag)) = text.and_then(parse_flag) else {
+        let Some((key, flag)) = text.and_then(|text| parse_flag(text, sections)) else {
             normalized.push(argument);
             continue;
         };
@@ -189,12 +175,12 @@ fn is_boolean(word: &OsStr) -> bool {
 
 /// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no
 /// command follows. (etcdctl's flags may come before its commands.)
-fn implies_serve(arguments: &[OsString]) -> bool {
+fn implies_serve(arguments: &[OsString], sections: Sections) -> bool {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
     let mut has_setting = false;
 
     while let Some(word) = words.next() {
-        let supported_flag = parse_flag(word).filter(|(key, _)| key.spec().is_some());
+        let supported_flag = parse_flag(word, sections).filter(|(key, _)| key.spec().is_some());
         let Some((key, flag)) = supported_flag else {
             // After a setting, another flag or a join URL still implies `serve`. Any other word is
             // a command.
@@ -211,10 +197,10 @@ fn implies_serve(arguments: &[OsString]) -> bool {
 }
 
 /// If `argument` is a known flag, returns its key and the argument rewritten with two dashes.
-fn parse_flag(argument: &str) -> Option<(&'static Key, String)> {
+fn parse_flag(argument: &str, sections: Sections) -> Option<(&'static Key, String)> {
     let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);
-    let key = Key::find(name)?;
+    let key = sections.find_key(name)?;
     Some((key, format!("--{flag}")))
 }
 
@@ -247,19 +233,7 @@ mod tests {
             let arguments = line.split(' ').map(OsString::from);
             let expected: Vec<OsString> = expected.split(' ').map(OsString::from).collect();
 
-            assert_eq!(normalize_args(arguments), expected, "{line}");
+            assert_eq!(normalize_args(arguments, Sections::NONE), expected, "{line}");
         }
-    }
-
-    #[test]
-    fn flag_names_are_unique() {
-        let mut names: Vec<&str> = KEYS.iter().flat_map(Key::names).collect();
-        let count = names.len();
-
-        names.sort_unstable();
-        names.dedup();
-
-        assert_eq!(names.len(), count);
-        Flags::augment_args(Command::new("serve")).debug_assert();
     }
 }

@@ -29,7 +29,7 @@ const TOKEN_KEY: &str = "auth-token";
 
 /// What is wrong with `--auth-token`, or with the key files that it names.
 #[derive(Debug, thiserror::Error)]
-pub enum TokenOptionError {
+pub(crate) enum TokenOptionError {
     /// The value is not quoted, because the setting's name invites giving it a secret token.
     #[error("the value is neither 'simple' nor 'jwt,...'")]
     UnknownType,

@@ -42,6 +42,7 @@ pub(crate) fn settings(
         force_new_cluster_source,
         cluster_token: reader.text("initial-cluster-token"),
         strict_reconfig_check: reader.parse_bool("strict-reconfig-check")?,
+        mdns_enabled: !reader.parse_bool("no-mdns")?,
         dropped_variables: variables::dropped(reader.raw, reader.host),
     })
 }

@@ -1,4 +1,4 @@
-//! Lists what each config file defines: settings, devices and services.
+//! Lists what each config file defines: settings and tables.
 //!
 //! No file overrides another, so everything has exactly one definition. This module rejects a
 //! second definition, and tells commands that edit the configuration which file to change.
@@ -10,7 +10,7 @@ use solder_base::input;
 use crate::error::ConfigError;
 use crate::file::{FileEntry, TableKind, TableName};
 use crate::sources::ConfigFile;
-use crate::{Key, Sources};
+use crate::{Key, Sections, Sources};
 
 /// Something that a config file can define.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
@@ -22,16 +22,16 @@ pub enum Item {
 }
 
 impl Item {
-    pub fn device(name: &str) -> Item {
-        Item::Table(TableName { kind: TableKind::Device, name: name.to_owned() })
+    pub fn table(kind: &'static TableKind, name: &str) -> Item {
+        Item::Table(TableName { kind, name: name.to_owned() })
     }
 
     /// Returns `None` for an unknown key.
-    fn of_entry(entry: &FileEntry) -> Option<Item> {
+    fn of_entry(entry: &FileEntry, sections: Sections) -> Option<Item> {
         let Some(TableName { kind, name }) = &entry.table else {
-            return Some(Item::Setting(Key::find(&entry.key)?.name));
+            return Some(Item::Setting(sections.find_key(&entry.key)?.name));
         };
-        Some(Item::Table(TableName { kind: *kind, name: input::unquote(name).to_owned() }))
+        Some(Item::Table(TableName { kind, name: input::unquote(name).to_owned() }))
     }
 
     /// Compares two items, ignoring the case of their names.
@@ -64,20 +64,24 @@ pub struct DropIn {
 
 impl Sources {
     /// Lists the definitions of all files, including duplicates.
-    pub fn definitions(&self) -> Result<Vec<Definition>, ConfigError> {
+    pub fn definitions(&self, sections: Sections) -> Result<Vec<Definition>, ConfigError> {
         let mut definitions = Vec::new();
         for file in self.files() {
-            definitions.extend(list(&file.path, &file.entries()?));
+            definitions.extend(list(&file.path, &file.entries(sections)?, sections));
         }
         Ok(definitions)
     }
 
     /// Lists the keys and unparsed values of one file, including those in tables.
-    pub fn values(&self, path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
+    pub fn values(
+        &self,
+        path: &Path,
+        sections: Sections,
+    ) -> Result<Vec<(String, String)>, ConfigError> {
         let Some(file) = self.files().iter().find(|file| file.path == path) else {
             return Ok(Vec::new());
         };
-        Ok(file.entries()?.into_iter().map(|entry| (entry.key, entry.text)).collect())
+        Ok(file.entries(sections)?.into_iter().map(|entry| (entry.key, entry.text)).collect())
     }
 
     /// The paths of the main file and the drop-ins.
@@ -86,19 +90,23 @@ impl Sources {
     }
 
     /// Describes the files in `conf.d`.
-    pub fn drop_ins(&self) -> Result<Vec<DropIn>, ConfigError> {
+    pub fn drop_ins(&self, sections: Sections) -> Result<Vec<DropIn>, ConfigError> {
         let is_drop_in = |file: &&ConfigFile| Some(file.path.as_path()) != self.config_path();
-        self.files().iter().filter(is_drop_in).map(describe_drop_in).collect()
+        self.files()
+            .iter()
+            .filter(is_drop_in)
+            .map(|file| describe_drop_in(file, sections))
+            .collect()
     }
 }
 
-fn describe_drop_in(file: &ConfigFile) -> Result<DropIn, ConfigError> {
+fn describe_drop_in(file: &ConfigFile, sections: Sections) -> Result<DropIn, ConfigError> {
     let mut devices = Vec::new();
     let mut restart_keys = Vec::new();
-    for definition in list(&file.path, &file.entries()?) {
+    for definition in list(&file.path, &file.entries(sections)?, sections) {
         match definition.item {
-            Item::Table(TableName { kind: TableKind::Device, name }) => devices.push(name),
-            Item::Setting(name) if Key::find(name).is_some_and(Key::needs_restart) => {
+            Item::Table(TableName { kind, name }) if kind.is_device => devices.push(name),
+            Item::Setting(name) if sections.find_key(name).is_some_and(Key::needs_restart) => {
                 restart_keys.push(name);
             }
             _ => {}
@@ -108,10 +116,10 @@ fn describe_drop_in(file: &ConfigFile) -> Result<DropIn, ConfigError> {
 }
 
 /// Lists the items of one file.
-pub(crate) fn list(path: &Path, entries: &[FileEntry]) -> Vec<Definition> {
+pub(crate) fn list(path: &Path, entries: &[FileEntry], sections: Sections) -> Vec<Definition> {
     let mut definitions: Vec<Definition> = Vec::new();
     for entry in entries {
-        if let Some(item) = Item::of_entry(entry)
+        if let Some(item) = Item::of_entry(entry, sections)
             && !definitions.iter().any(|definition| definition.item == item)
         {
             definitions.push(Definition { item, path: path.to_owned(), line: entry.line });

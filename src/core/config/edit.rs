@@ -3,13 +3,19 @@
 
 use solder_base::input;
 
+use crate::Sections;
 use crate::file::{self, FileEntry, FileError, LineError};
 
 /// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If
 /// there is none, the setting goes below a commented-out example of the key, or else at the end of
 /// the top-level settings.
-pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, FileError> {
-    let entries = file::parse_entries(file)?;
+pub fn with_setting(
+    file: &[u8],
+    sections: Sections,
+    key: &str,
+    value: &str,
+) -> Result<String, FileError> {
+    let entries = file::parse_entries(file, sections)?;
     let existing_line = entries.iter().find(|entry| sets_key(entry, key)).map(|entry| entry.line);
 
     let text = input::decode_text(file)?;
@@ -25,7 +31,8 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, FileE
 
         // If the old value had several lines, only the first has been replaced.
         let edited = lines.join("\n") + "\n";
-        if changes_only_key(&entries, &edited, key, value) {
+        let after = file::parse_entries(edited.as_bytes(), sections);
+        if after.is_ok_and(|after| changes_only_key(&entries, &after, key, value)) {
             return Ok(edited);
         }
     }
@@ -58,13 +65,11 @@ fn is_example_of(line: &str, key: &str) -> bool {
     after_key.trim_start().starts_with('=')
 }
 
-/// Returns true if `edited` sets `key` to `value`, and otherwise has the same settings as `before`.
-fn changes_only_key(before: &[FileEntry], edited: &str, key: &str, value: &str) -> bool {
-    let Ok(after) = file::parse_entries(edited.as_bytes()) else { return false };
-
+/// Returns true if `after` sets `key` to `value`, and otherwise has the same settings as `before`.
+fn changes_only_key(before: &[FileEntry], after: &[FileEntry], key: &str, value: &str) -> bool {
     let new_entry = after.iter().find(|entry| sets_key(entry, key));
     let has_new_value = new_entry.is_some_and(|entry| entry.text == value);
-    has_new_value && other_settings(&after, key) == other_settings(before, key)
+    has_new_value && other_settings(after, key) == other_settings(before, key)
 }
 
 /// Returns all entries except `key`. Clears their line numbers, which an inserted line shifts.
@@ -79,6 +84,7 @@ fn other_settings(entries: &[FileEntry], key: &str) -> Vec<FileEntry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::section::tests::SECTIONS;
 
     #[test]
     fn replaces_or_inserts_one_line() {
@@ -100,18 +106,18 @@ mod tests {
             ),
             ("#discovery-public = true\n", "#discovery-public = true\ndiscovery = \"u\"\n"),
         ] {
-            let edited = with_setting(file.as_bytes(), "discovery", "u").unwrap();
+            let edited = with_setting(file.as_bytes(), SECTIONS, "discovery", "u").unwrap();
             assert_eq!(edited, expected, "{file:?}");
         }
     }
 
     #[test]
     fn rejects_multi_line_values_and_invalid_files() {
-        let error = with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u")
+        let error = with_setting(b"a = 1\ndiscovery = '''\nold'''\n", SECTIONS, "discovery", "u")
             .expect_err("two lines");
         assert!(error.to_string().starts_with("line 2: cannot change `discovery`"), "{error}");
 
-        let error = with_setting(b"a = 1\na = 2", "discovery", "u").unwrap_err();
+        let error = with_setting(b"a = 1\na = 2", SECTIONS, "discovery", "u").unwrap_err();
         assert_eq!(error.line(), Some(2));
     }
 }

@@ -1,8 +1,8 @@
 //! Configuration errors. [`ConfigError`] says where the problem is, and the types inside it say
 //! what is wrong there.
 
+use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,26 +12,19 @@ use solder_base::input::{
 use solder_base::secret::SecretUrl;
 use solder_base::types;
 use solder_cluster::join::JoinUrlError;
-use solder_device_logic::{ActionError, LocationError};
-use solder_programs::ParseProgramError;
-use solder_service_runtime::{DefinitionError, ParseNetworkError};
 
-use crate::authentication::TokenOptionError;
+use crate::USE_SOLDER;
 use crate::definitions::Definition;
-#[cfg(feature = "gpio")]
-use crate::device_table::DeviceTableError;
-use crate::file::{FileError, TableName};
+use crate::file::{FileError, TableKind, TableName};
 use crate::origin::{Origin, SettingLocation};
-use crate::profile::ProfileError;
-use crate::suggest::Hint;
 
 /// Why the settings cannot be used. The message is one line with the setting's source and the fix.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("{location}: {source}")]
-    Setting { location: SettingLocation, source: Box<ValueError> },
+    Setting { location: SettingLocation, source: Cause },
     #[error("{}: line {line}: {table}: {source}", path.display())]
-    Table { path: PathBuf, line: usize, table: TableName, source: Box<TableError> },
+    Table { path: PathBuf, line: usize, table: TableName, source: Cause },
     #[error(transparent)]
     Conflict(#[from] ConflictError),
     #[error("{}", join_errors(.0))]
@@ -55,10 +48,12 @@ pub enum ConfigError {
     )]
     UntrustedDirectory { path: PathBuf, owner: u32 },
     #[error(
-        "{}: this build of Solder does not support devices. Remove them from the file",
-        path.display()
+        "{}: this build of Solder does not support {}. Remove them from the file",
+        path.display(), kind.prefix
     )]
-    DevicesUnsupported { path: PathBuf },
+    UnsupportedTables { path: PathBuf, kind: &'static TableKind },
+    #[error("{name} is unknown. {USE_SOLDER}")]
+    ExtensionVariable { name: String },
     #[error("{name}: not UTF-8")]
     VariableNotUtf8 { name: String },
     #[error("cannot determine the current directory: {0}")]
@@ -69,12 +64,9 @@ impl ConfigError {
     pub(crate) fn setting(
         key: &'static str,
         origin: Origin,
-        error: impl Into<ValueError>,
+        error: impl Into<Cause>,
     ) -> ConfigError {
-        ConfigError::Setting {
-            location: SettingLocation { key, origin },
-            source: Box::new(error.into()),
-        }
+        ConfigError::Setting { location: SettingLocation { key, origin }, source: error.into() }
     }
 
     /// Returns a function for `map_err` that adds `path` to an I/O error.
@@ -92,14 +84,16 @@ impl ConfigError {
             Self::File { path, source } => {
                 Some(Origin::File { path: path.clone(), line: source.line()? })
             }
-            Self::VariableNotUtf8 { name } => Some(Origin::Variable { name: name.clone() }),
+            Self::VariableNotUtf8 { name } | Self::ExtensionVariable { name } => {
+                Some(Origin::Variable { name: name.clone() })
+            }
             Self::Conflict(_)
             | Self::Several(_)
             | Self::ReadFile { .. }
             | Self::NotRegularFile { .. }
             | Self::FileNameNotUtf8 { .. }
             | Self::UntrustedDirectory { .. }
-            | Self::DevicesUnsupported { .. }
+            | Self::UnsupportedTables { .. }
             | Self::CurrentDir(_) => None,
         }
     }
@@ -157,19 +151,8 @@ pub enum ConflictError {
     Timeouts(types::Error),
 }
 
-/// What is wrong with a device or service table.
-#[derive(Debug, thiserror::Error)]
-pub enum TableError {
-    #[cfg(feature = "gpio")]
-    #[error(transparent)]
-    Device(#[from] DeviceTableError),
-    #[error(transparent)]
-    Service(#[from] DefinitionError),
-    #[error("{key}: unknown key{hint}")]
-    UnknownServiceKey { key: String, hint: Hint },
-    #[error("another table already defines {name}")]
-    DuplicateService { name: String },
-}
+/// What is wrong with a value or a table. The parsers of the sections have their own types.
+pub type Cause = Box<dyn Error + Send + Sync>;
 
 /// What is wrong with the value of one key.
 #[derive(Debug, thiserror::Error)]
@@ -183,8 +166,6 @@ pub enum ValueError {
     NotBool { text: String },
     #[error("{text:?} is not one of {}", choices.join(", "))]
     NotAChoice { text: String, choices: Vec<&'static str> },
-    #[error("{text:?} is not a number like 0.001")]
-    NotANumber { text: String },
     #[error("{text:?} is not a whole number of milliseconds")]
     NotWholeMilliseconds { text: String },
     #[error("{} is too short. The minimum is {}", write_duration(*duration), write_duration(*min))]
@@ -203,8 +184,6 @@ pub enum ValueError {
     Path(#[from] PathError),
     #[error(transparent)]
     Url(#[from] UrlError),
-    #[error(transparent)]
-    Program(#[from] ParseProgramError),
 
     // The member and its cluster.
     #[error("a member needs a name")]
@@ -263,12 +242,8 @@ pub enum ValueError {
     InvalidTlsVersion { text: String },
     #[error("{text:?} is not a valid origin. Use the form http://host:port, or *")]
     InvalidCorsOrigin { text: String },
-    #[error(transparent)]
-    Token(#[from] TokenOptionError),
 
     // The board and its store.
-    #[error(transparent)]
-    Profile(#[from] ProfileError),
     #[error("{bytes} is not a multiple of 4096")]
     UnalignedSegment { bytes: i64 },
     #[error("{bytes} is too large for this board's address space. The maximum is {max}")]
@@ -279,54 +254,17 @@ pub enum ValueError {
     InvalidRevisions(#[source] IntegerError),
     #[error("{text:?} is too small for an SD card. Use the manufacturer's rating, such as 30TB")]
     EnduranceTooSmall { text: String },
-
-    // Devices.
-    #[error(
-        "unknown value {text:?}. Use auto, off or a simulation such as simulated:GPIO22=GPIO27"
-    )]
-    InvalidGpioBackend { text: String },
-    #[error(
-        "{text:?} is not a valid channel. Use CHIP:CHANNEL, such as pwmchip0:0, or a line with \
-         hardware PWM: GPIO12, GPIO13, GPIO18 or GPIO19"
-    )]
-    InvalidPwmChannel { text: String },
-    #[cfg(feature = "gpio")]
-    #[error(transparent)]
-    LineName(#[from] solder_device_runtime::NameError),
-    #[error(transparent)]
-    Level(#[from] ActionError),
-    #[error(transparent)]
-    Location(#[from] LocationError),
-
-    // DNS, pigpio and MQTT.
-    #[error("{text:?} is not a valid address. Use an address such as 127.0.0.1:8600, or off")]
-    InvalidDnsAddress { text: String },
-    #[error(transparent)]
-    Network(#[from] ParseNetworkError),
-    #[error("{text:?} is not a valid address. Example: 127.0.0.1:8888")]
-    InvalidPigpioAddress { text: String },
-    #[error("{text:?} is not a valid IP address. Example: 192.168.1.20")]
-    InvalidIpAddress { text: String },
-    #[error("{address} is open to other machines. List the allowed machines in --pigpio-allow")]
-    PigpioExposed { address: SocketAddr },
-    #[error("the URL does not begin with mqtt:// or mqtts://. Example: mqtt://10.0.0.5")]
-    InvalidMqttScheme,
-    #[error("the port is invalid. Example: mqtt://10.0.0.5")]
-    InvalidMqttPort,
-    #[error("the host is missing. Example: mqtt://10.0.0.5")]
-    NoMqttHost,
-    #[error("this setting requires TLS. Use an mqtts:// URL in `mqtt`")]
-    MqttCaWithoutTls,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::section::tests::SECTIONS;
     use crate::{Flags, HostInfo, resolve};
 
     fn host(variables: &[(&str, &str)]) -> HostInfo {
         let environment = variables.iter().map(|&(name, text)| (name.into(), text.into()));
-        HostInfo { environment: environment.collect(), ..HostInfo::detect().unwrap() }
+        HostInfo { environment: environment.collect(), ..HostInfo::detect(SECTIONS).unwrap() }
     }
 
     #[test]
@@ -346,11 +284,7 @@ mod tests {
         let path = dir.path().join("solder.toml");
         let flags = Flags::from_pairs([("config-file", Some(path.display().to_string()))]);
 
-        for (text, line) in [
-            ("name = 'a'\nvoters = 'many'", 2),
-            ("nmae = 'a'", 1),
-            ("[service.web]\nport = 80\nweight = 'heavy'", 3),
-        ] {
+        for (text, line) in [("name = 'a'\nvoters = 'many'", 2), ("nmae = 'a'", 1)] {
             std::fs::write(&path, text).unwrap();
 
             let error = resolve(&flags, &host(&[])).unwrap_err();

@@ -1,4 +1,4 @@
-//! Parses a config file. It is TOML, with one key per setting and one table per device or service.
+//! Parses a config file. It is TOML, with one key per setting and the tables of the extensions.
 //!
 //! ```toml
 //! # A board by the door.
@@ -23,10 +23,10 @@ use solder_base::input::{self, TextError};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use crate::error::{ConfigError, TableError};
-use crate::format;
+use crate::error::{Cause, ConfigError};
 use crate::suggest::Hint;
 use crate::yaml::YamlError;
+use crate::{Sections, USE_SOLDER, format};
 
 /// What is wrong with the content of a config file, or of a board profile (a file of default
 /// settings for a kind of board).
@@ -56,8 +56,11 @@ impl FileError {
 #[derive(Debug, thiserror::Error)]
 pub enum LineError {
     /// `message` comes from the TOML parser.
-    #[error("{message}. Example: {example}")]
-    Syntax { message: String, example: &'static str },
+    #[error(
+        "{message}. Example: {}",
+        if *is_table_header { "[service.web]" } else { "name = \"kitchen\"" }
+    )]
+    Syntax { message: String, is_table_header: bool },
     #[error(transparent)]
     Yaml(YamlError),
     #[error("unknown section `{name}`{hint}")]
@@ -66,8 +69,8 @@ pub enum LineError {
     DuplicateKey { key: String },
     #[error("`{key}` is already set on line {first_line}")]
     DuplicateKeyInOtherCase { key: String, first_line: usize },
-    #[error("{name} must be a table. Write [{}.{name}], with its settings below", kind.prefix())]
-    NotATable { kind: TableKind, name: String },
+    #[error("{name} must be a table. Write [{}.{name}], with its settings below", kind.prefix)]
+    NotATable { kind: &'static TableKind, name: String },
     #[error("{key}: {source}")]
     Value { key: String, source: TomlValueError },
     #[error("unknown key `{key}`{hint}")]
@@ -80,10 +83,12 @@ pub enum LineError {
     NotAllowedInProfile { key: String },
     #[error("cannot change `{key}` without changing other settings. Write it on a single line")]
     NotEditable { key: String },
+    #[error("{0}\n{USE_SOLDER}")]
+    NoExtensions(Box<LineError>),
 }
 
 impl LineError {
-    pub(crate) fn at(self, line: usize) -> FileError {
+    pub fn at(self, line: usize) -> FileError {
         FileError::Line { line, source: self }
     }
 }
@@ -105,62 +110,68 @@ pub enum TomlValueError {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display("{kind} {name}")]
 pub struct TableName {
-    pub kind: TableKind,
+    pub kind: &'static TableKind,
     pub name: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[display(rename_all = "lowercase")]
-pub enum TableKind {
-    Device,
-    Service,
+/// The tables of one section, such as all `[devices.NAME]`.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{name}")]
+pub struct TableKind {
+    /// In the singular. A table header may also have the plural.
+    pub name: &'static str,
+    /// The form that Solder writes in a header, such as `devices` in `[devices.lamp]`.
+    pub prefix: &'static str,
+    /// A value may be an array or a table of any strings. See [`Collection`].
+    pub has_collections: bool,
+    /// Each table is a device, whose output stays on if the table is overlooked.
+    pub is_device: bool,
+    /// The keys whose value is a program.
+    pub program_keys: &'static [&'static str],
+    /// The keys whose value is a URL, or several. Reports hide their logins.
+    pub url_keys: &'static [&'static str],
 }
 
 impl TableKind {
-    /// The prefix in the table header, such as `devices` in `[devices.lamp]`.
-    pub(crate) fn prefix(self) -> &'static str {
-        match self {
-            TableKind::Device => "devices",
-            TableKind::Service => "service",
-        }
-    }
-
-    pub(crate) fn parse(key: &str) -> Option<TableKind> {
-        match key.to_ascii_lowercase().as_str() {
-            "device" | "devices" => Some(TableKind::Device),
-            "service" | "services" => Some(TableKind::Service),
-            _ => None,
+    pub const fn new(name: &'static str, prefix: &'static str) -> TableKind {
+        TableKind {
+            name,
+            prefix,
+            has_collections: false,
+            is_device: false,
+            program_keys: &[],
+            url_keys: &[],
         }
     }
 }
 
 /// One setting from a file. Its value is converted to the text that the equivalent flag would take.
 #[derive(Clone, derive_more::Debug, PartialEq, Eq)]
-pub(crate) struct FileEntry {
+pub struct FileEntry {
     /// The table that contains the setting. `None` for a top-level setting.
-    pub(crate) table: Option<TableName>,
+    pub table: Option<TableName>,
     /// Empty in the placeholder entry of a table without settings.
-    pub(crate) key: String,
+    pub key: String,
     #[debug(skip)]
-    pub(crate) text: String,
-    /// Replaces `text` for an array or a table in a service, whose items may contain commas.
+    pub text: String,
+    /// Replaces `text` for an array or a table, whose items may contain commas.
     #[debug(skip)]
-    pub(crate) collection: Option<Collection>,
+    pub collection: Option<Collection>,
     /// `text` is a null of YAML, in a line that was repaired.
-    pub(crate) is_null: bool,
-    pub(crate) line: usize,
+    pub is_null: bool,
+    pub line: usize,
 }
 
 /// An array or a table of strings, as JSON. Short items would take ten times the memory if parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Collection(Box<str>);
+pub struct Collection(Box<str>);
 
 impl Collection {
     fn new(value: &Value) -> Collection {
         Collection(value.to_string().into())
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         serde_json::from_str(&self.0).expect("`new` wrote JSON")
     }
 }
@@ -178,7 +189,7 @@ impl FileEntry {
         }
     }
 
-    pub(crate) fn is_placeholder(&self) -> bool {
+    pub fn is_placeholder(&self) -> bool {
         self.key.is_empty()
     }
 
@@ -193,44 +204,52 @@ impl FileEntry {
     }
 }
 
-/// All entries of one device or service table.
-pub(crate) struct Section<'a> {
-    pub(crate) path: &'a Path,
-    pub(crate) kind: TableKind,
-    pub(crate) name: &'a str,
-    pub(crate) entries: Vec<&'a FileEntry>,
+/// All entries of one table.
+pub struct Table<'a> {
+    pub path: &'a Path,
+    pub name: &'a str,
+    pub entries: Vec<&'a FileEntry>,
+    pub(crate) kind: &'static TableKind,
+    pub(crate) sections: Sections,
 }
 
-impl Section<'_> {
-    pub(crate) fn entry(&self, key: &str) -> Option<&FileEntry> {
+impl Table<'_> {
+    pub fn entry(&self, key: &str) -> Option<&FileEntry> {
         self.entries.iter().copied().find(|entry| entry.key.eq_ignore_ascii_case(key))
     }
 
     /// Returns an error about the table as a whole.
-    pub(crate) fn error(&self, error: impl Into<TableError>) -> ConfigError {
+    pub fn error(&self, error: impl Into<Cause>) -> ConfigError {
         self.error_at(None, error)
     }
 
     /// Returns an error at the line of `entry`, or else of the table's first entry.
-    pub(crate) fn error_at(
-        &self,
-        entry: Option<&FileEntry>,
-        error: impl Into<TableError>,
-    ) -> ConfigError {
+    pub fn error_at(&self, entry: Option<&FileEntry>, error: impl Into<Cause>) -> ConfigError {
         let entry = entry.or(self.entries.first().copied());
         ConfigError::Table {
             path: self.path.to_owned(),
             line: entry.map_or(0, |entry| entry.line),
             table: TableName { kind: self.kind, name: self.name.to_owned() },
-            source: Box::new(error.into()),
+            source: error.into(),
+        }
+    }
+
+    /// Suggests a similar key of the table, or else to move a top-level setting out of the table.
+    pub fn hint(&self, unknown_key: &str, allowed: &[&'static str]) -> Hint {
+        match Hint::similar(unknown_key, allowed.iter().copied()) {
+            Hint::None => {
+                let setting = self.sections.find_key(unknown_key);
+                setting.map_or(Hint::None, |setting| Hint::BoardSetting(setting.name))
+            }
+            similar => similar,
         }
     }
 }
 
 /// Parses a file into entries, in file order.
-pub(crate) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, FileError> {
+pub fn parse_entries(file: &[u8], sections: Sections) -> Result<Vec<FileEntry>, FileError> {
     let file = input::decode_text(file)?;
-    let entries = format::parse(&file)?;
+    let entries = format::parse(&file, sections)?;
 
     reject_duplicate_keys(&entries)?;
     Ok(entries)
@@ -250,13 +269,13 @@ fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
 }
 
 /// Parses strict TOML into entries, as a single document.
-pub(crate) fn parse_document(file: &str) -> Result<Vec<FileEntry>, FileError> {
+pub(crate) fn parse_document(file: &str, sections: Sections) -> Result<Vec<FileEntry>, FileError> {
     let document = DeTable::parse(file).map_err(|error| syntax_error(file, &error))?;
 
     let mut entries = Vec::new();
     for (key, value) in document.get_ref() {
         if let DeValue::Table(tables) = value.get_ref()
-            && let Some(kind) = TableKind::parse(key.get_ref())
+            && let Some(kind) = sections.find_table_kind(key.get_ref())
         {
             for (name, table) in tables {
                 entries.extend(parse_table(file, kind, name, table.get_ref())?);
@@ -283,8 +302,7 @@ fn syntax_error(file: &str, error: &toml::de::Error) -> FileError {
 
     let text = file.lines().nth(line - 1).unwrap_or_default();
     let is_table_header = text.trim().starts_with('[');
-    let example = if is_table_header { "[service.web]" } else { "name = \"kitchen\"" };
-    LineError::Syntax { message: error.message().replace('\n', ", "), example }.at(line)
+    LineError::Syntax { message: error.message().replace('\n', ", "), is_table_header }.at(line)
 }
 
 /// Returns the line that contains the byte at `offset`, counted from 1.
@@ -292,10 +310,10 @@ fn line_number(file: &str, offset: usize) -> usize {
     1 + file.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// Returns the entries of one device or service.
+/// Returns the entries of one table.
 fn parse_table(
     file: &str,
-    kind: TableKind,
+    kind: &'static TableKind,
     name: &Spanned<DeString<'_>>,
     value: &DeValue<'_>,
 ) -> Result<Vec<FileEntry>, FileError> {
@@ -327,8 +345,8 @@ fn parse_entry(
 
     let invalid = |source| LineError::Value { key: key.clone(), source }.at(line);
 
-    let is_in_service = table.as_ref().is_some_and(|table| table.kind == TableKind::Service);
-    let collection = if is_in_service { parse_collection(value).map_err(invalid)? } else { None };
+    let has_collections = table.as_ref().is_some_and(|table| table.kind.has_collections);
+    let collection = if has_collections { parse_collection(value).map_err(invalid)? } else { None };
     let text =
         if collection.is_none() { value_text(value).map_err(invalid)? } else { String::new() };
 
@@ -385,10 +403,11 @@ fn list_text(items: &[Spanned<DeValue<'_>>]) -> Result<String, TomlValueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::section::tests::SECTIONS;
 
     /// Describes the entries of `file`, or the error.
     fn parsed(file: &str) -> String {
-        match parse_entries(file.as_bytes()) {
+        match parse_entries(file.as_bytes(), SECTIONS) {
             Ok(entries) => entries.iter().map(describe).collect::<Vec<_>>().join(" "),
             Err(error) => error.to_string(),
         }

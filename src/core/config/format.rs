@@ -10,7 +10,7 @@
 
 use crate::file::{FileEntry, FileError};
 use crate::pieces::parse_toml;
-use crate::{Handling, Key, repair, yaml};
+use crate::{Handling, Sections, repair, yaml};
 
 /// The keys of config files and profiles for which even `&x` is a usable value.
 const FREE_TEXT_KEYS: [&str; 7] = [
@@ -23,18 +23,19 @@ const FREE_TEXT_KEYS: [&str; 7] = [
     "models",
 ];
 
-pub(crate) fn parse(file: &str) -> Result<Vec<FileEntry>, FileError> {
-    if let Ok(entries) = parse_toml(file) {
+pub(crate) fn parse(file: &str, sections: Sections) -> Result<Vec<FileEntry>, FileError> {
+    if let Ok(entries) = parse_toml(file, sections) {
         return Ok(entries);
     }
 
-    let repaired = parse_repaired(file);
+    let repaired = parse_repaired(file, sections);
+    let is_misread = |entry: &FileEntry| is_misread(entry, sections);
     let is_usable = repaired.as_ref().is_ok_and(|entries| !entries.iter().any(is_misread));
     if is_usable || !starts_like_yaml(file) {
         return repaired;
     }
 
-    match (repaired, yaml::parse(file)) {
+    match (repaired, yaml::parse(file, sections)) {
         (_, Ok(entries)) | (Ok(entries), Err(_)) => Ok(entries),
         // The parser that has read further is probably the right one.
         (Err(toml), Err(yaml)) if toml.line() > yaml.line() && !has_document_marker(file) => {
@@ -44,14 +45,14 @@ pub(crate) fn parse(file: &str) -> Result<Vec<FileEntry>, FileError> {
     }
 }
 
-fn parse_repaired(file: &str) -> Result<Vec<FileEntry>, FileError> {
-    let mut entries = parse_toml(&repair::to_toml(file))?;
+fn parse_repaired(file: &str, sections: Sections) -> Result<Vec<FileEntry>, FileError> {
+    let mut entries = parse_toml(&repair::to_toml(file, sections), sections)?;
 
     let lines: Vec<&str> = file.lines().collect();
     for entry in &mut entries {
         if let Some(line) = lines.get(entry.line - 1).filter(|line| is_yaml_setting(line)) {
             entry.is_null = is_unquoted_null(line, &entry.text);
-            yaml::mark_nanoseconds(entry);
+            yaml::mark_nanoseconds(entry, sections);
         }
     }
     Ok(entries)
@@ -64,12 +65,12 @@ fn is_unquoted_null(line: &str, text: &str) -> bool {
 }
 
 /// Returns true if a repaired line has an unknown key, or YAML syntax in place of a valid value.
-fn is_misread(entry: &FileEntry) -> bool {
+fn is_misread(entry: &FileEntry, sections: Sections) -> bool {
     if FREE_TEXT_KEYS.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
         return false;
     }
 
-    match Key::find(&entry.key).map(|key| &key.handling) {
+    match sections.find_key(&entry.key).map(|key| &key.handling) {
         None => true,
         Some(Handling::Ignored { .. }) => false,
         Some(_) => has_yaml_syntax(&entry.text) || ends_inside_brackets(&entry.text),

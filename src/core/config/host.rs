@@ -1,5 +1,5 @@
-//! The facts about the machine that settings depend on: environment variables, host name, hardware
-//! and free disk space. They are read once, so tests can substitute their own.
+//! The facts that settings depend on: the program's sections, environment variables, host name,
+//! hardware and free disk space. They are read once, so tests can substitute their own.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,6 +10,7 @@ use rustix::fs::statvfs;
 use rustix::system::uname;
 use solder_base::input::{self, PathError};
 
+use crate::Sections;
 use crate::error::ConfigError;
 use crate::quota::DiskSpace;
 use crate::variables::etcd_key;
@@ -19,6 +20,7 @@ const STAT_BLOCK_BYTES: u64 = 512;
 
 #[derive(Clone, derive_more::Debug)]
 pub struct HostInfo {
+    pub sections: Sections,
     /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `HOME`.
     #[debug("{:?}", environment.keys())]
     pub environment: BTreeMap<String, String>,
@@ -36,11 +38,12 @@ pub struct HostInfo {
 }
 
 impl HostInfo {
-    pub fn detect() -> Result<HostInfo, ConfigError> {
+    pub fn detect(sections: Sections) -> Result<HostInfo, ConfigError> {
         let current_dir = env::current_dir().map_err(ConfigError::CurrentDir)?;
 
         Ok(HostInfo {
-            environment: environment()?,
+            sections,
+            environment: environment(sections)?,
             current_dir,
             hostname: uname().nodename().to_string_lossy().into_owned(),
             model: model(Path::new("/proc/device-tree/model")),
@@ -66,12 +69,12 @@ impl HostInfo {
 }
 
 /// Collects the variables for [`HostInfo::environment`].
-fn environment() -> Result<BTreeMap<String, String>, ConfigError> {
+fn environment(sections: Sections) -> Result<BTreeMap<String, String>, ConfigError> {
     let mut variables = BTreeMap::new();
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
 
-        if etcd_key(&name).is_some() {
+        if etcd_key(&name, sections).is_some() {
             variables.insert(name, value.to_string_lossy().into_owned());
         } else if name.starts_with("ETCD_") {
             // A warning needs only the name. The value may be another program's password.

@@ -1,8 +1,6 @@
 //! Describes a *key*: the name of a setting, and how Solder handles that setting.
 //!
-//! The `const` methods are the builder with which `keys.rs` writes the table of all keys.
-
-use crate::KEYS;
+//! The `const` methods are the builder with which `keys.rs` and the sections write their keys.
 
 /// One setting.
 #[derive(Debug)]
@@ -13,6 +11,10 @@ pub struct Key {
     /// `--key` alone means `--key=true`.
     pub switch: bool,
     pub handling: Handling,
+    /// The value may contain `user:password@`.
+    pub(crate) takes_login: bool,
+    /// See [`Key::before`].
+    pub(crate) before: Option<&'static str>,
 }
 
 /// How Solder handles a key.
@@ -45,11 +47,11 @@ pub struct KeySpec {
 
 impl Key {
     const fn new(name: &'static str, handling: Handling) -> Key {
-        Key { name, alias: None, switch: false, handling }
+        Key { name, alias: None, switch: false, handling, takes_login: false, before: None }
     }
 
     /// A key that Solder uses. Its default is empty.
-    pub(crate) const fn supported(
+    pub const fn supported(
         group: &'static str,
         name: &'static str,
         value_name: &'static str,
@@ -86,7 +88,7 @@ impl Key {
         Key::new(name, Handling::Rejected { unless, because })
     }
 
-    pub(crate) const fn switch(mut self) -> Key {
+    pub const fn switch(mut self) -> Key {
         self.switch = true;
         self
     }
@@ -96,23 +98,34 @@ impl Key {
         self
     }
 
-    pub(crate) const fn default(mut self, default: &'static str) -> Key {
+    pub const fn default(mut self, default: &'static str) -> Key {
         self.spec_mut().default = default;
         self
     }
 
-    pub(crate) const fn help(mut self, help: &'static str) -> Key {
+    pub const fn help(mut self, help: &'static str) -> Key {
         self.spec_mut().help = help;
         self
     }
 
-    pub(crate) const fn in_profiles(mut self) -> Key {
+    pub const fn in_profiles(mut self) -> Key {
         self.spec_mut().in_profiles = true;
         self
     }
 
-    pub(crate) const fn reloadable(mut self) -> Key {
+    pub const fn reloadable(mut self) -> Key {
         self.spec_mut().reloadable = true;
+        self
+    }
+
+    pub const fn with_login(mut self) -> Key {
+        self.takes_login = true;
+        self
+    }
+
+    /// Lists a section's key before this key of the core, instead of after all supported keys.
+    pub const fn before(mut self, core_key: &'static str) -> Key {
+        self.before = Some(core_key);
         self
     }
 
@@ -152,10 +165,5 @@ impl Key {
 
     pub(crate) fn needs_restart(&self) -> bool {
         self.spec().is_some_and(|spec| !spec.reloadable)
-    }
-
-    /// Looks up a key by its name or alias, ignoring case.
-    pub fn find(name: &str) -> Option<&'static Key> {
-        KEYS.iter().find(|key| key.names().any(|known| known.eq_ignore_ascii_case(name)))
     }
 }

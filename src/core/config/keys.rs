@@ -1,4 +1,4 @@
-//! The table of all known keys, and how each is handled.
+//! The table of the core's keys, and how each is handled. Each `Section` adds its own.
 //!
 //! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the
 //! configuration file (`data-dir`). Defaults are etcd's unless a comment says why not.
@@ -9,6 +9,7 @@
 //! - `switch` makes `--key` alone mean `--key=true`.
 //! - `in_profiles` lets a board profile, a file of defaults for a kind of board, set the key.
 //! - `reloadable` lets a reload change the key.
+//! - `with_login` lets the value contain a user name and a password.
 
 use crate::Key;
 
@@ -25,8 +26,8 @@ const NO_DISCOVERY_TUNING: &str = "--discovery needs no other settings";
 const NO_TRACING: &str = "Solder does not support tracing";
 const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
 
-/// All settings, in display order. `docs/reference/settings.md` is generated from this table.
-pub const KEYS: &[Key] = &[
+/// In display order. `docs/reference/settings.md` is generated from this table and the sections.
+pub(crate) const KEYS: &[Key] = &[
     Key::supported("Member", "config-file", "FILE").help(
         "TOML or YAML config file whose keys are the flag names. Flags and environment variables \
          override it. If it is named solder.toml, Solder also reads conf.d/*.toml beside it",
@@ -258,15 +259,6 @@ pub const KEYS: &[Key] = &[
         .default("17179869184")
         .in_profiles()
         .help("Maximum address space for the database. 32-bit systems allow at most 1 GiB"),
-    // Profiles set the capacities, so builds without devices must accept them too.
-    Key::supported("Board", "device-capacity", "N")
-        .default("1000")
-        .in_profiles()
-        .help("Warn if this board has more devices than this"),
-    Key::supported("Board", "rule-capacity", "N")
-        .default("10000")
-        .in_profiles()
-        .help("Warn if this board has more rules, wires and schedules than this"),
     Key::supported("Board", "max-connections", "N")
         .default("16384")
         .in_profiles()
@@ -275,87 +267,13 @@ pub const KEYS: &[Key] = &[
         "Total writes that the SD card is rated for, such as 30TB. 'solder endpoint status' \
          then estimates its lifetime. 0 means unknown",
     ),
-    Key::supported("Services", "dns", "ADDRESSES").help(
-        "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: \
-         127.0.0.1:8600 on boards that joined by URL, invited others, have a profile, or have \
-         services in the config file",
-    ),
     Key::supported("Services", "no-mdns", "BOOL").default("false").switch().help(
         "Do not publish healthy services as names like web.local, or this board while an \
          invitation is open",
     ),
-    Key::supported("Services", "check-networks", "NETWORKS").reloadable().help(
-        "Networks that the health checks of services added at runtime may connect to, such as \
-         172.17.0.0/16 for containers; default: only this board",
-    ),
-    Key::supported("Services", "catalog-bytes-max", "BYTES")
-        .default("134217728")
-        .in_profiles()
-        .help(
-            "Memory for services: half for this board's instances, and half for the catalog of \
-             all instances in the cluster",
-        ),
-    Key::supported("Services", "on-alert", "PROGRAM").reloadable().help(
+    Key::supported("Services", "on-alert", "PROGRAM").reloadable().with_login().help(
         "Run this program when a problem from `solder status` has lasted a minute, and \
          again when it is resolved",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "gpio", "CHIPS").help(
-        "'auto' publishes this board's GPIO lines and serves the devices in the config \
-         file. 'simulated' uses lines in memory, and simulated:GPIO22=GPIO27 also connects \
-         those two lines like a cable. 'off' disables devices; default: auto if devices are \
-         configured",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "gpio-all", "BOOL").default("false").switch().help(
-        "Allow any board to drive this board's unconfigured lines by name, such as \
-         kitchen/GPIO17",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "location", "DEGREES").reloadable().help(
-        "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset \
-         in schedules",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "trust-clock", "BOOL")
-        .reloadable()
-        .default("false")
-        .switch()
-        .help("Run schedules even if neither NTP nor a real-time clock confirms the time"),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "device-report-bytes", "BYTES").default("20971520").help(
-        "Daily budget for the WAL writes of this board's devices. Above it, changes are \
-         published less often",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "command-socket", "PATH").help(
-        "Socket of the systemd unit that runs device programs. The package sets this; \
-         default: the server runs them itself",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "pigpio", "ADDRESSES").help(
-        "Addresses that serve the pigpiod protocol to programs such as gpiozero, for \
-         example 127.0.0.1:8888. To serve another board's lines, append its name, as in \
-         127.0.0.1:8889=kitchen",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "pigpio-allow", "ADDRESSES")
-        .help("IP addresses of other machines that may use --pigpio"),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "pigpio-first-write", "WORD").default("obey").help(
-        "'obey' applies every write. 'keep' ignores a connection's first write to a line if \
-         that write would switch the line off. Use 'keep' for programs that write zeros at \
-         startup",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "mqtt", "URL").reloadable().help(
-        "MQTT broker for Home Assistant, which receives the devices of all boards, and for this \
-         board's devices with a topic: mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS",
-    ),
-    #[cfg(feature = "gpio")]
-    Key::supported("Devices", "mqtt-ca", "FILE").reloadable().help(
-        "CA certificate for mqtts://, or the broker's own certificate; default: the \
-         system's trusted CAs",
     ),
     // Not implemented yet, or contrary to Solder's guarantees.
     Key::rejected(

@@ -12,9 +12,10 @@
 //! A *board profile* is a file of defaults for a kind of board, selected by `--board`. The config
 //! file can be extended by the files in `conf.d` (see `drop_ins.rs`).
 //!
-//! One table in `keys.rs` lists all keys, their meaning, and how Solder handles them. The flags,
-//! environment variables, config file keys and the output of `solder check-config` are generated
-//! from it. Names and meanings follow etcd.
+//! One table in `keys.rs` lists the core's keys, their meaning, and how Solder handles them. An
+//! extension adds keys and tables as a [`Section`]. The flags, environment variables, config file
+//! keys and the output of `solder check-config` are generated from the keys. Names and meanings
+//! follow etcd.
 //!
 //! - An etcd setting that Solder does not need is accepted with a warning.
 //! - A setting that Solder does not support is rejected, unless its value has no effect.
@@ -31,13 +32,8 @@ mod client_url;
 mod clients;
 mod cluster;
 mod compat;
+mod core_only;
 mod definitions;
-mod device_edit;
-mod device_key_layout;
-#[cfg(feature = "gpio")]
-mod device_table;
-#[cfg(feature = "gpio")]
-mod devices;
 mod drop_ins;
 mod edit;
 mod endurance;
@@ -46,13 +42,10 @@ mod file;
 mod flatten;
 mod format;
 mod host;
-#[cfg(feature = "gpio")]
-mod integrations;
 mod key;
 mod keys;
 mod member;
 mod member_options;
-mod mistakes;
 mod origin;
 mod peers;
 mod pieces;
@@ -64,7 +57,6 @@ mod repair;
 mod report;
 mod resolve;
 mod section;
-mod services;
 mod settings;
 mod sources;
 mod store;
@@ -75,35 +67,35 @@ mod writers;
 mod yaml;
 
 pub use arguments::{Dialect, Flags, normalize_args};
+pub use core_only::{USE_SOLDER, has_extension_settings, is_extension_variable};
 pub use definitions::{Definition, DropIn, Item};
-pub use device_edit::{device_settings, with_device_setting};
-pub use device_key_layout::DeviceKeyLayout;
-#[cfg(feature = "gpio")]
-pub use device_table::{RULE_KEYS, device_keys};
 pub use edit::with_setting;
-pub use error::{ConfigError, ConflictError, TableError, ValueError};
-pub use file::{FileError, LineError, TableKind, TableName};
+pub use error::{Cause, ConfigError, ConflictError, ValueError};
+pub use file::{
+    Collection, FileEntry, FileError, LineError, Table, TableKind, TableName, parse_entries,
+};
 pub use host::HostInfo;
 pub use key::{Handling, Key, KeySpec};
-pub use keys::KEYS;
+use keys::KEYS;
 pub use member_options::member_options;
-pub use mistakes::SettingMistake;
 pub use origin::{Origin, SettingLocation};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
 use raw::RawSettings;
-pub use section::Section;
+pub use reader::{SettingsReader, invalid_choice, parse_bool, parse_listen_address};
+pub use section::{BoardFacts, ExtensionSettings, Section, Sections, Stage};
 pub use settings::{
     ApiSettings, BoardSettings, CertificateSource, ClientSettings, ClientTls, ClusterSettings,
     IntegrationSettings, ListenUrl, PeerSettings, ResourceLimits, Settings, StoreSettings,
 };
 use sources::ConfigFile;
 pub use sources::{ProgramSettings, Sources};
+pub use suggest::Hint;
 pub use writers::writable_program_warning;
 
 /// Loads the settings of `solder serve` on this machine.
-pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
-    resolve(flags, &HostInfo::detect()?)
+pub fn load(flags: &Flags, sections: Sections) -> Result<Settings, ConfigError> {
+    resolve(flags, &HostInfo::detect(sections)?)
 }
 
 /// Like `load`, but for the machine that `host` describes.
@@ -150,10 +142,9 @@ pub fn check_with_settings(
     raw.add_profile(host)?;
     let (mut settings, report) = resolve::settings(&raw, host)?;
 
-    // Such a device cannot work. The server still starts, for the sake of its other devices.
-    #[cfg(feature = "gpio")]
-    for section in raw.sections(TableKind::Device) {
-        section.reject_foreign_field()?;
+    let reader = SettingsReader::new(&raw, host);
+    for section in host.sections.0 {
+        section.check(&reader)?;
     }
 
     if let Some(program) = &settings.integrations.on_alert

@@ -5,7 +5,7 @@ use solder_cluster::board::{self, AutoCompaction};
 use solder_cluster::join::KeyOrigin;
 use solder_mvcc::store;
 
-use crate::{DeviceKeyLayout, Settings};
+use crate::Settings;
 
 /// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
@@ -43,7 +43,7 @@ pub fn member_options(settings: &Settings) -> board::Options {
             // Unlike a flag, a config file or an environment variable still sets force-new-cluster
             // at the next start.
             is_force_persistent: settings.cluster.force_new_cluster_source.is_some(),
-            device_keys: Some(&DeviceKeyLayout),
+            device_keys: settings.sections.device_keys(),
             auto_repair: settings.store.auto_repair,
             ..board::RecoveryOptions::default()
         },
@@ -148,14 +148,4 @@ fn host_name(settings: &Settings) -> Option<String> {
         return None;
     }
     Some(settings.name.clone())
-}
-
-impl Settings {
-    pub fn has_devices(&self) -> bool {
-        #[cfg(feature = "gpio")]
-        if let Some(local) = &self.devices {
-            return local.allows_free_lines || !local.devices.is_empty();
-        }
-        false
-    }
 }

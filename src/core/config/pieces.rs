@@ -1,33 +1,34 @@
-//! Parses a large TOML file in pieces, each of which ends before the table of a service.
+//! Parses a large TOML file in pieces, each of which ends before a table that may have lists.
 //!
 //! The TOML parser takes about 200 bytes for each item of a list. A whole file of services with
 //! many tags could use up a small board's memory before `catalog-bytes-max` is even known.
 
 use std::collections::BTreeSet;
 
-use crate::file::{FileEntry, FileError, TableKind, parse_document};
+use crate::Sections;
+use crate::file::{FileEntry, FileError, parse_document};
 
 /// A piece of this size takes at most a few megabytes to parse. Most files are a single piece.
 const PIECE_BYTES: usize = 32 << 10;
 
 /// Parses strict TOML into entries.
-pub(crate) fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
+pub(crate) fn parse_toml(file: &str, sections: Sections) -> Result<Vec<FileEntry>, FileError> {
     let mut entries = Vec::new();
     let mut tables = BTreeSet::new();
     let mut lines_before = 0;
 
-    for piece in split(file) {
-        let mut parsed = match parse_document(piece) {
+    for piece in split(file, sections) {
+        let mut parsed = match parse_document(piece, sections) {
             Ok(parsed) => parsed,
             Err(FileError::Line { line, source }) if !may_end_inside_string(piece) => {
                 return Err(source.at(lines_before + line));
             }
-            Err(_) => return parse_document(file),
+            Err(_) => return parse_document(file, sections),
         };
 
         // Only the whole file shows whether a table may be continued in another place.
         if parsed.iter().flat_map(|entry| &entry.table).any(|table| tables.contains(table)) {
-            return parse_document(file);
+            return parse_document(file, sections);
         }
 
         for entry in &mut parsed {
@@ -40,13 +41,13 @@ pub(crate) fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
     Ok(entries)
 }
 
-fn split(file: &str) -> Vec<&str> {
+fn split(file: &str, sections: Sections) -> Vec<&str> {
     let mut pieces = Vec::new();
     let mut start = 0;
     let mut end = 0;
 
     for line in file.split_inclusive('\n') {
-        if end - start >= PIECE_BYTES && starts_service(line) {
+        if end - start >= PIECE_BYTES && starts_large_table(line, sections) {
             pieces.push(&file[start..end]);
             start = end;
         }
@@ -57,12 +58,15 @@ fn split(file: &str) -> Vec<&str> {
     pieces
 }
 
-/// Returns true for `[service.web]`, but not for `[service.web.meta]`.
-fn starts_service(line: &str) -> bool {
-    let header = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once('.'));
-    header.is_some_and(|(kind, rest)| {
-        TableKind::parse(kind) == Some(TableKind::Service) && !rest.contains(".meta]")
-    })
+/// Returns true for `[service.web]`, but not for `[service.web.meta]` or a table without lists.
+fn starts_large_table(line: &str, sections: Sections) -> bool {
+    let header = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once(']'));
+    let Some((kind, name)) = header.and_then(|(header, _)| header.split_once('.')) else {
+        return false;
+    };
+
+    let is_nested = name.rsplit(['"', '\'']).next().is_some_and(|unquoted| unquoted.contains('.'));
+    !is_nested && sections.find_table_kind(kind).is_some_and(|kind| kind.has_collections)
 }
 
 fn may_end_inside_string(piece: &str) -> bool {
@@ -72,6 +76,7 @@ fn may_end_inside_string(piece: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::section::tests::SECTIONS;
 
     #[test]
     fn pieces_give_the_same_result_as_the_whole_file() {
@@ -85,10 +90,14 @@ mod tests {
             "[service.a]\r\n#\r\n[service.b]\r\nport =",
         ] {
             let file = text.replace('#', &comment);
-            assert!(split(&file).len() > 1);
+            assert!(split(&file, SECTIONS).len() > 1);
 
-            let whole = parse_document(&file).map_err(|error| error.to_string());
-            assert_eq!(parse_toml(&file).map_err(|error| error.to_string()), whole, "{text}");
+            let whole = parse_document(&file, SECTIONS).map_err(|error| error.to_string());
+            assert_eq!(
+                parse_toml(&file, SECTIONS).map_err(|error| error.to_string()),
+                whole,
+                "{text}"
+            );
         }
     }
 }

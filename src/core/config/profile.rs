@@ -2,7 +2,8 @@
 //!
 //! A profile is a TOML file of settings with two extra keys: `description` and `models`. `models`
 //! lists prefixes of the device tree model names that the profile matches. The profiles in
-//! `boards/` are compiled into the binary.
+//! `boards/` are compiled into the binary. They also have defaults for the extensions, which a
+//! program without those extensions skips.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,11 +12,11 @@ use solder_base::input::{self, PathError};
 
 use crate::file::{self, FileEntry, FileError, LineError};
 use crate::suggest::Hint;
-use crate::{HostInfo, KEYS, Key};
+use crate::{HostInfo, Key, Sections, core_only};
 
 /// Why the value of `--board` gives no profile.
 #[derive(Debug, thiserror::Error)]
-pub enum ProfileError {
+pub(crate) enum ProfileError {
     #[error(
         "unknown board profile {name:?}{hint} (valid values: {}, auto, none, or the path of a \
          file)",
@@ -37,6 +38,9 @@ pub struct Profile {
     models: Vec<String>,
     pub(crate) entries: Vec<(&'static Key, FileEntry)>,
 }
+
+/// The keys that describe a profile.
+const OWN_KEYS: [&str; 2] = ["description", "models"];
 
 /// The name and TOML text of each built-in profile.
 const BUILT_IN: [(&str, &str); 8] = [
@@ -62,9 +66,16 @@ impl Profile {
     }
 
     /// A built-in profile.
-    pub fn built_in(name: &str) -> Option<Profile> {
+    pub fn built_in(name: &str, sections: Sections) -> Option<Profile> {
         let (name, file) = BUILT_IN.iter().find(|(built_in, _)| *built_in == name)?;
-        match Profile::parse(name, file.as_bytes()) {
+        let profile = file::parse_entries(file.as_bytes(), sections).and_then(|mut entries| {
+            if sections.is_empty() {
+                entries.retain(|entry| is_core_key(&entry.key));
+            }
+            Profile::from_entries(name, entries, sections)
+        });
+
+        match profile {
             Ok(profile) => Some(profile),
             Err(error) => panic!("the built-in profile {name} is invalid: {error}"),
         }
@@ -77,10 +88,10 @@ impl Profile {
             "auto" => Ok(Profile::detect(host)),
             path if path.contains('/') || path.ends_with(".toml") => {
                 let path = host.resolve_path(requested)?;
-                Ok(Some(Profile::read(path)?))
+                Ok(Some(Profile::read(path, host.sections)?))
             }
             name => {
-                let Some(profile) = Profile::built_in(name) else {
+                let Some(profile) = Profile::built_in(name, host.sections) else {
                     let hint = Hint::similar(name, Profile::names().chain(["auto", "none"]));
                     return Err(ProfileError::Unknown { name: name.into(), hint });
                 };
@@ -90,16 +101,27 @@ impl Profile {
     }
 
     /// Reads a custom profile from a file.
-    fn read(path: PathBuf) -> Result<Profile, ProfileError> {
+    fn read(path: PathBuf, sections: Sections) -> Result<Profile, ProfileError> {
         let name = path.display().to_string();
         let file = input::read_settings_file(&path)
             .map_err(|source| ProfileError::Read { path: path.clone(), source })?;
-        Profile::parse(&name, &file).map_err(|source| ProfileError::Invalid { path, source })
+        Profile::parse(&name, &file, sections).map_err(|error| ProfileError::Invalid {
+            path,
+            source: core_only::with_advice(error, sections),
+        })
     }
 
-    fn parse(name: &str, file: &[u8]) -> Result<Profile, FileError> {
+    fn parse(name: &str, file: &[u8], sections: Sections) -> Result<Profile, FileError> {
+        Profile::from_entries(name, file::parse_entries(file, sections)?, sections)
+    }
+
+    fn from_entries(
+        name: &str,
+        entries: Vec<FileEntry>,
+        sections: Sections,
+    ) -> Result<Profile, FileError> {
         let mut profile = Profile { name: name.into(), ..Profile::default() };
-        for entry in file::parse_entries(file)? {
+        for entry in entries {
             if entry.table.is_some() {
                 return Err(LineError::TableInProfile.at(entry.line));
             }
@@ -107,7 +129,7 @@ impl Profile {
             match entry.key.as_str() {
                 "description" => profile.description = entry.text,
                 "models" => profile.models = entry.text.split(',').map(str::to_string).collect(),
-                _ => profile.entries.push((profile_key(&entry)?, entry)),
+                _ => profile.entries.push((profile_key(&entry, sections)?, entry)),
             }
         }
         Ok(profile)
@@ -116,7 +138,7 @@ impl Profile {
     /// Chooses a profile by the device tree's model, else by memory, else by processor.
     fn detect(host: &HostInfo) -> Option<Profile> {
         let model = host.model.as_deref().unwrap_or_default();
-        if let Some(profile) = by_model(model) {
+        if let Some(profile) = by_model(model, host.sections) {
             return Some(profile);
         }
 
@@ -127,7 +149,7 @@ impl Profile {
             _ => return None,
         };
         let has_low_memory = host.memory_bytes.is_some_and(|bytes| bytes < LOW_MEMORY_BYTES);
-        Profile::built_in(if has_low_memory { LOW_MEMORY_PROFILE } else { generic })
+        Profile::built_in(if has_low_memory { LOW_MEMORY_PROFILE } else { generic }, host.sections)
     }
 
     /// Returns the length of the longest prefix of `model` in `self.models`, or 0 if there is none.
@@ -139,17 +161,22 @@ impl Profile {
 
 /// Returns the profile with the longest matching prefix, so `Raspberry Pi Zero 2 W` wins over
 /// `Raspberry Pi Zero`.
-fn by_model(model: &str) -> Option<Profile> {
+fn by_model(model: &str, sections: Sections) -> Option<Profile> {
     Profile::names()
-        .filter_map(Profile::built_in)
+        .filter_map(|name| Profile::built_in(name, sections))
         .filter(|profile| profile.match_length(model) > 0)
         .max_by_key(|profile| profile.match_length(model))
 }
 
+/// Returns true if a program without extensions knows this key of a config file or a profile.
+pub(crate) fn is_core_key(key: &str) -> bool {
+    OWN_KEYS.contains(&key) || Sections::NONE.find_key(key).is_some()
+}
+
 /// Returns the key of a profile's entry. Fails unless profiles may set that key.
-fn profile_key(entry: &FileEntry) -> Result<&'static Key, FileError> {
-    let Some(key) = Key::find(&entry.key) else {
-        let allowed = KEYS.iter().filter(|key| key.is_allowed_in_profiles());
+fn profile_key(entry: &FileEntry, sections: Sections) -> Result<&'static Key, FileError> {
+    let Some(key) = sections.find_key(&entry.key) else {
+        let allowed = sections.keys().into_iter().filter(|key| key.is_allowed_in_profiles());
         let hint = Hint::similar(&entry.key, allowed.map(|key| key.name));
         return Err(LineError::UnknownKey { key: entry.key.clone(), hint }.at(entry.line));
     };
@@ -175,6 +202,7 @@ mod tests {
             memory_bytes: Some(mebibytes << 20),
             arch: arch.into(),
             word_bits: 64,
+            sections: Sections::NONE,
             disk_space: |_: &Path| None,
         };
 
@@ -215,7 +243,7 @@ mod tests {
                 "line 2: unknown key `flush-page-max`: did you mean `flush-pages-max`?",
             ),
         ] {
-            let error = Profile::parse("x", file.as_bytes()).expect_err(file);
+            let error = Profile::parse("x", file.as_bytes(), Sections::NONE).expect_err(file);
             assert_eq!(error.to_string(), expected);
         }
     }

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use solder_base::input;
 
 use crate::error::{ConfigError, ValueError};
-use crate::file::{FileEntry, FileError, LineError, Section, TableKind};
+use crate::file::{FileEntry, FileError, LineError, Table, TableKind};
 use crate::sources::ConfigFile;
 use crate::suggest::Hint;
 use crate::{
-    Dialect, Flags, HostInfo, KEYS, Key, Origin, Profile, compat, definitions, drop_ins, variables,
+    Dialect, Flags, HostInfo, Key, Origin, Profile, Sections, compat, core_only, definitions,
+    drop_ins, variables,
 };
 
 /// The defaults that differ for a standalone discovery service. It serves other boards, has no
@@ -39,15 +40,15 @@ impl RawValue {
 }
 
 /// The raw settings from all sources, merged by precedence but not yet parsed.
-#[derive(Default)]
 pub(crate) struct RawSettings {
+    pub(crate) sections: Sections,
     /// Only keys that were set.
     values: BTreeMap<&'static str, RawValue>,
     /// The settings are for a standalone discovery service.
     pub(crate) discovery_only: bool,
     pub(crate) dialect: Dialect,
     pub(crate) profile: Option<Profile>,
-    /// Each config file, with the entries of its device and service tables.
+    /// Each config file, with the entries of its tables.
     pub(crate) tables: Vec<(PathBuf, Vec<FileEntry>)>,
     pub(crate) warnings: Vec<String>,
 }
@@ -60,19 +61,24 @@ impl RawSettings {
         host: &HostInfo,
         files: &[ConfigFile],
     ) -> Result<RawSettings, ConfigError> {
+        core_only::check_variables(host)?;
+
+        let sections = host.sections;
         let mut raw = RawSettings {
+            sections,
+            values: BTreeMap::new(),
             discovery_only: flags.discovery_only,
             dialect: flags.dialect,
             warnings: variables::warnings(flags, host),
-            ..RawSettings::default()
+            profile: None,
+            tables: Vec::new(),
         };
 
         let mut defined = Vec::new();
         for file in files {
-            let entries = file.entries()?;
-            defined.extend(definitions::list(&file.path, &entries));
-            raw.add_file(&file.path, entries, host)
-                .map_err(|source| ConfigError::File { path: file.path.clone(), source })?;
+            let entries = file.entries(sections)?;
+            defined.extend(definitions::list(&file.path, &entries, sections));
+            raw.add_file(&file.path, entries, host).map_err(|error| file.error(error, sections))?;
         }
         definitions::reject_duplicates(&defined)?;
 
@@ -95,8 +101,12 @@ impl RawSettings {
         flags: &Flags,
         host: &HostInfo,
     ) -> BTreeMap<&'static str, RawValue> {
+        for name in flags.values.keys() {
+            assert!(host.sections.find_key(name).is_some(), "there is no key {name}");
+        }
+
         let mut overrides = BTreeMap::new();
-        for key in KEYS {
+        for key in host.sections.keys() {
             for variable in variables::names(key, flags, host) {
                 let Some(text) = host.environment.get(&variable) else { continue };
 
@@ -128,8 +138,8 @@ impl RawSettings {
             entries.into_iter().partition(|entry| entry.table.is_some());
 
         for FileEntry { key: name, text, is_null, line, .. } in settings {
-            let Some(key) = Key::find(&name) else {
-                let hint = Hint::similar(&name, KEYS.iter().flat_map(Key::names));
+            let Some(key) = self.sections.find_key(&name) else {
+                let hint = Hint::similar(&name, self.sections.key_names());
                 return Err(LineError::UnknownKey { key: name, hint }.at(line));
             };
             if key.name == "config-file" {
@@ -165,7 +175,7 @@ impl RawSettings {
 
     /// The value of this key, or its default.
     pub(crate) fn value(&self, name: &str) -> RawValue {
-        let key = Key::find(name).unwrap_or_else(|| panic!("unknown key {name}"));
+        let key = self.sections.find_key(name).unwrap_or_else(|| panic!("unknown key {name}"));
         match self.values.get(key.name) {
             Some(value) => value.clone(),
             None => RawValue::new(self.default_text(key), Origin::Default),
@@ -185,9 +195,9 @@ impl RawSettings {
         if self.discovery_only { "solder-discovery".to_owned() } else { format!("{name}.solder") }
     }
 
-    /// The devices or services that the files describe, ordered by file and then by name.
-    pub(crate) fn sections(&self, kind: TableKind) -> Vec<Section<'_>> {
-        let mut sections = Vec::new();
+    /// The tables of one kind, ordered by file and then by name.
+    pub(crate) fn tables_of(&self, kind: &'static TableKind) -> Vec<Table<'_>> {
+        let mut tables = Vec::new();
         for (path, entries) in &self.tables {
             let mut entries_by_name: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
             for entry in entries {
@@ -199,16 +209,16 @@ impl RawSettings {
             }
 
             for (name, entries) in entries_by_name {
-                sections.push(Section { path, kind, name, entries });
+                tables.push(Table { path, name, entries, kind, sections: self.sections });
             }
         }
-        sections
+        tables
     }
 
     /// Undoes the changes since `started` that need a restart, and returns their keys.
     pub(crate) fn revert_restart_keys(&mut self, mut started: RawSettings) -> Vec<&'static str> {
         let mut reverted = Vec::new();
-        for key in KEYS.iter().filter(|key| key.needs_restart()) {
+        for key in self.sections.keys().into_iter().filter(|key| key.needs_restart()) {
             let old = started.values.remove(key.name);
             let new = self.values.get(key.name);
             if old.as_ref().map(|old| &old.as_written) == new.map(|new| &new.as_written) {
@@ -226,7 +236,7 @@ impl RawSettings {
 
     /// All keys that were set.
     pub(crate) fn explicit_values(&self) -> impl Iterator<Item = (&'static Key, &RawValue)> {
-        KEYS.iter().filter_map(|key| Some((key, self.values.get(key.name)?)))
+        self.sections.keys().into_iter().filter_map(|key| Some((key, self.values.get(key.name)?)))
     }
 }
 

@@ -2,7 +2,7 @@
 //! `solder check-config`.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,14 +11,11 @@ use solder_base::input::{self, Url, write_duration};
 use solder_base::secret::SecretUrl;
 use toml::Value;
 
-use crate::error::{ConfigError, ValueError};
+use crate::error::{Cause, ConfigError, ValueError};
 use crate::raw::RawSettings;
-use crate::{HostInfo, Origin, SettingLocation, SettingMistake};
+use crate::{HostInfo, Origin, SettingLocation, Table, TableKind};
 
 const NANOS_PER_MILLISECOND: u32 = 1_000_000;
-
-/// The settings whose values may contain `user:password@`.
-const KEYS_WITH_LOGINS: [&str; 2] = ["mqtt", "on-alert"];
 
 /// What `solder check-config` prints for each key.
 pub(crate) type SettingsReport = BTreeMap<&'static str, ReportEntry>;
@@ -31,23 +28,25 @@ pub(crate) struct ReportEntry {
 }
 
 /// Reads typed values from the raw settings, and collects the report and warnings.
-pub(crate) struct SettingsReader<'a> {
+pub struct SettingsReader<'a> {
     pub(crate) raw: &'a RawSettings,
     pub(crate) host: &'a HostInfo,
     pub(crate) report: SettingsReport,
-    pub(crate) warnings: Vec<String>,
-    pub(crate) mistakes: Vec<SettingMistake>,
+    pub warnings: Vec<String>,
 }
 
 impl<'a> SettingsReader<'a> {
     pub(crate) fn new(raw: &'a RawSettings, host: &'a HostInfo) -> SettingsReader<'a> {
-        SettingsReader {
-            raw,
-            host,
-            report: SettingsReport::new(),
-            warnings: raw.warnings.clone(),
-            mistakes: Vec::new(),
-        }
+        SettingsReader { raw, host, report: SettingsReport::new(), warnings: raw.warnings.clone() }
+    }
+
+    /// The tables of one kind, ordered by file and then by name.
+    pub fn tables(&self, kind: &'static TableKind) -> Vec<Table<'a>> {
+        self.raw.tables_of(kind)
+    }
+
+    pub fn is_empty(&self, key: &str) -> bool {
+        self.raw.value(key).text.is_empty()
     }
 
     pub(crate) fn source(&self, key: &str) -> Origin {
@@ -63,11 +62,12 @@ impl<'a> SettingsReader<'a> {
         SettingLocation { key, origin: self.source(key) }
     }
 
-    pub(crate) fn error(&self, key: &'static str, error: impl Into<ValueError>) -> ConfigError {
+    pub fn error(&self, key: &'static str, error: impl Into<Cause>) -> ConfigError {
         // A parser may quote just a part of the value, in which nothing can recognize a password.
         let url = SecretUrl::from(self.raw.value(key).text);
-        let error = if url.has_login() && !KEYS_WITH_LOGINS.contains(&key) {
-            ValueError::UnexpectedLogin { url }
+        let takes_login = self.raw.sections.find_key(key).is_some_and(|key| key.takes_login);
+        let error: Cause = if url.has_login() && !takes_login {
+            ValueError::UnexpectedLogin { url }.into()
         } else {
             error.into()
         };
@@ -75,7 +75,7 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Records a derived value in the report. `origin` says what it was derived from.
-    pub(crate) fn record_derived(
+    pub fn record_derived(
         &mut self,
         key: &'static str,
         value: impl Into<Value>,
@@ -85,12 +85,12 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Records the effective value of a key in the report.
-    pub(crate) fn record(&mut self, key: &'static str, value: impl Into<Value>) {
+    pub fn record(&mut self, key: &'static str, value: impl Into<Value>) {
         self.record_derived(key, value, self.source(key));
     }
 
     /// Parses the key's text with `read`. Adds the key's source to an error.
-    pub(crate) fn parse<T, E: Into<ValueError>>(
+    pub fn parse<T, E: Into<Cause>>(
         &self,
         key: &'static str,
         read: impl FnOnce(&str) -> Result<T, E>,
@@ -99,7 +99,7 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Like `parse`, but also records the value in the report.
-    pub(crate) fn read<T: Copy + Into<Value>, E: Into<ValueError>>(
+    pub(crate) fn read<T: Copy + Into<Value>, E: Into<Cause>>(
         &mut self,
         key: &'static str,
         read: impl FnOnce(&str) -> Result<T, E>,
@@ -110,14 +110,14 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Returns the key's unparsed text, and records it in the report.
-    pub(crate) fn text(&mut self, key: &'static str) -> String {
+    pub fn text(&mut self, key: &'static str) -> String {
         let text = self.raw.value(key).text;
         self.record(key, text.clone());
         text
     }
 
     /// Parses a value that must be one of `choices`.
-    pub(crate) fn choice<T: Copy>(
+    pub fn choice<T: Copy>(
         &mut self,
         key: &'static str,
         choices: &[(&'static str, T)],
@@ -132,11 +132,11 @@ impl<'a> SettingsReader<'a> {
         Ok(value)
     }
 
-    pub(crate) fn parse_bool(&mut self, key: &'static str) -> Result<bool, ConfigError> {
+    pub fn parse_bool(&mut self, key: &'static str) -> Result<bool, ConfigError> {
         self.read(key, parse_bool)
     }
 
-    pub(crate) fn number(
+    pub fn number(
         &mut self,
         key: &'static str,
         range: RangeInclusive<i64>,
@@ -157,7 +157,7 @@ impl<'a> SettingsReader<'a> {
         })
     }
 
-    pub(crate) fn bytes(
+    pub fn bytes(
         &mut self,
         key: &'static str,
         range: RangeInclusive<i64>,
@@ -181,16 +181,13 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Parses a file path. Returns `None` if the setting is empty.
-    pub(crate) fn optional_path(
-        &mut self,
-        key: &'static str,
-    ) -> Result<Option<PathBuf>, ConfigError> {
+    pub fn optional_path(&mut self, key: &'static str) -> Result<Option<PathBuf>, ConfigError> {
         let host = self.host;
         self.optional(key, |text| host.resolve_path(text))
     }
 
     /// Parses a setting that may be empty.
-    pub(crate) fn optional<T, E: Into<ValueError>>(
+    pub fn optional<T, E: Into<Cause>>(
         &mut self,
         key: &'static str,
         read: impl FnOnce(&str) -> Result<T, E>,
@@ -203,7 +200,7 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Splits a list of URLs or hosts. Empty items are ignored.
-    pub(crate) fn list(&mut self, key: &'static str) -> Vec<String> {
+    pub fn list(&mut self, key: &'static str) -> Vec<String> {
         let text = self.raw.value(key).text;
         let items: Vec<String> = input::split_words(&text).map(str::to_string).collect();
         self.record(key, items.clone());
@@ -224,6 +221,15 @@ impl<'a> SettingsReader<'a> {
         Ok(urls)
     }
 
+    /// The socket of the systemd unit that runs external programs. With `None`, they run as
+    /// children of this process.
+    pub fn command_socket(&mut self) -> Result<Option<PathBuf>, ConfigError> {
+        match self.raw.sections.0.iter().find_map(|section| section.command_socket_key()) {
+            Some(key) => self.optional(key, |path| input::expand_home(path, None)),
+            None => Ok(None),
+        }
+    }
+
     /// Returns the addresses to bind for the listen URLs of `key`.
     pub(crate) fn bind_addresses(
         &self,
@@ -238,11 +244,26 @@ pub(crate) fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 
-pub(crate) fn parse_bool(text: &str) -> Result<bool, ValueError> {
+/// Parses a listen address such as `127.0.0.1:8600`, `localhost` or `8600`.
+pub fn parse_listen_address(text: &str, default_port: u16) -> Option<SocketAddr> {
+    let text = input::unquote(text).replace("localhost", "127.0.0.1");
+
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        Some(address)
+    } else if let Ok(ip) = text.parse::<IpAddr>() {
+        Some(SocketAddr::new(ip, default_port))
+    } else if let Ok(port) = text.parse::<u16>() {
+        Some(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+    } else {
+        None
+    }
+}
+
+pub fn parse_bool(text: &str) -> Result<bool, ValueError> {
     input::parse_bool(text).ok_or_else(|| ValueError::NotBool { text: text.into() })
 }
 
-pub(crate) fn invalid_choice<T>(text: &str, choices: &[(&'static str, T)]) -> ValueError {
+pub fn invalid_choice<T>(text: &str, choices: &[(&'static str, T)]) -> ValueError {
     let choices = choices.iter().map(|(word, _)| *word).collect();
     ValueError::NotAChoice { text: text.into(), choices }
 }

@@ -13,27 +13,27 @@ use solder_base::input;
 use toml::Value;
 use toml::de::DeTable;
 
-use crate::file::TableKind;
+use crate::Sections;
 use crate::flatten::flatten;
 
 const COMMENT_MARKERS: [&str; 3] = ["#", ";", "//"];
 
 /// Rewrites `file` as TOML, as far as that is possible. It may be in etcd's YAML format, so nested
 /// YAML keys are first moved to the top level.
-pub(crate) fn to_toml(file: &str) -> String {
+pub(crate) fn to_toml(file: &str, sections: Sections) -> String {
     let lines = flatten(file);
-    let repaired: Vec<_> = lines.iter().map(|line| repair_line(line)).collect();
+    let repaired: Vec<_> = lines.iter().map(|line| repair_line(line, sections)).collect();
     repaired.join("\n")
 }
 
 /// Repairs a table header or a setting. Drops Markdown fences around pasted text.
-fn repair_line(line: &str) -> Cow<'_, str> {
+fn repair_line(line: &str, sections: Sections) -> Cow<'_, str> {
     if line.starts_with("```") {
         return Cow::Borrowed("");
     }
 
     let line = input::straighten_quotes(line);
-    if let Some(header) = quote_table_header(line.trim_start()) {
+    if let Some(header) = quote_table_header(line.trim_start(), sections) {
         return Cow::Owned(header);
     }
     if let Some(setting) = repair_setting(&line) {
@@ -44,14 +44,14 @@ fn repair_line(line: &str) -> Cow<'_, str> {
 
 /// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in
 /// unquoted keys.
-fn quote_table_header(text: &str) -> Option<String> {
+fn quote_table_header(text: &str, sections: Sections) -> Option<String> {
     let (prefix, rest) = text.strip_prefix('[')?.split_once('.')?;
     let (name, _) = rest.split_once(']')?;
     let prefix = prefix.trim();
     let name = name.trim();
 
     let is_plain_name = !name.contains(['"', '\'', '[', '.']) && !name.is_empty();
-    if !is_plain_name || TableKind::parse(prefix).is_none() || is_valid_toml(text) {
+    if !is_plain_name || sections.find_table_kind(prefix).is_none() || is_valid_toml(text) {
         return None;
     }
     Some(format!("[{prefix}.{}]", Value::from(name)))

@@ -9,11 +9,10 @@ use solder_base::secret::SecretUrl;
 use solder_cluster::board::distinct;
 use toml::Value;
 
-use crate::Settings;
 use crate::file::FileEntry;
-use crate::keys::KEYS;
 use crate::raw::RawSettings;
 use crate::reader::{ReportEntry, SettingsReport};
+use crate::{Sections, Settings};
 
 /// Settings are padded to this many columns, to align the comments that give their origins.
 const SETTING_WIDTH: usize = 60;
@@ -23,7 +22,7 @@ pub(crate) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettin
     for warning in &settings.warnings {
         let _ = writeln!(text, "# warning: {warning}");
     }
-    write_settings(&mut text, report);
+    write_settings(&mut text, report, raw.sections);
     for (path, entries) in &raw.tables {
         write_tables(&mut text, path, entries);
     }
@@ -32,9 +31,10 @@ pub(crate) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettin
 }
 
 /// Writes the top-level settings, with one heading for each group.
-fn write_settings(text: &mut String, report: &SettingsReport) {
+fn write_settings(text: &mut String, report: &SettingsReport, sections: Sections) {
+    let keys = sections.keys();
     let settings =
-        KEYS.iter().filter_map(|key| Some((key.spec()?.group, key.name, report.get(key.name)?)));
+        keys.iter().filter_map(|key| Some((key.spec()?.group, key.name, report.get(key.name)?)));
 
     for heading in distinct(settings.clone().map(|(group, ..)| group)) {
         let _ = writeln!(text, "\n# {heading}");
@@ -46,7 +46,7 @@ fn write_settings(text: &mut String, report: &SettingsReport) {
     }
 }
 
-/// Writes the device and service tables of one config file, in their order.
+/// Writes the tables of one config file, in their order.
 fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
     let mut current_table = None;
     for entry in entries {
@@ -55,7 +55,7 @@ fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
         {
             current_table = Some(table);
             let quoted_name = Value::from(table.name.as_str());
-            let _ = writeln!(text, "\n[{}.{quoted_name}]", table.kind.prefix());
+            let _ = writeln!(text, "\n[{}.{quoted_name}]", table.kind.prefix);
         }
 
         if !entry.is_placeholder() {
@@ -66,12 +66,15 @@ fn write_tables(text: &mut String, path: &Path, entries: &[FileEntry]) {
 }
 
 fn shown_value(entry: &FileEntry) -> Value {
-    let hide = |check: &str| SecretUrl::from(check).to_string();
+    let url_keys = entry.table.as_ref().map_or(&[][..], |table| table.kind.url_keys);
+    let has_urls = url_keys.iter().any(|key| entry.key.eq_ignore_ascii_case(key));
+
+    let hide = |url: &str| SecretUrl::from(url).to_string();
     match entry.to_toml() {
-        value if !entry.key.eq_ignore_ascii_case("check") => value,
-        Value::String(check) => hide(&check).into(),
-        Value::Array(checks) => {
-            Vec::from_iter(checks.iter().filter_map(Value::as_str).map(hide)).into()
+        value if !has_urls => value,
+        Value::String(url) => hide(&url).into(),
+        Value::Array(urls) => {
+            Vec::from_iter(urls.iter().filter_map(Value::as_str).map(hide)).into()
         }
         value => value,
     }

@@ -15,15 +15,13 @@ use solder_cluster::board;
 use solder_programs::{Program, alert};
 
 use crate::error::{ConfigError, ConflictError, ValueError};
-use crate::file::TableKind;
 use crate::raw::RawSettings;
 use crate::reader::{SettingsReader, SettingsReport, parse_bool};
 use crate::{
-    BoardSettings, Handling, HostInfo, IntegrationSettings, ProgramSettings, Settings, clients,
-    cluster, endurance, member, peers, services, store, tls, writers,
+    BoardFacts, BoardSettings, ExtensionSettings, Handling, HostInfo, IntegrationSettings,
+    ProgramSettings, Settings, Stage, clients, cluster, endurance, member, peers, store, tls,
+    writers,
 };
-#[cfg(feature = "gpio")]
-use crate::{devices, integrations};
 
 /// Returns the effective settings, and their sources for `solder check-config`. Stops at the first
 /// invalid setting.
@@ -38,11 +36,8 @@ pub(crate) fn settings(
 
 fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigError> {
     reject_unsupported(reader)?;
-    if !cfg!(feature = "gpio")
-        && let Some(device) = reader.raw.sections(TableKind::Device).first()
-    {
-        return Err(ConfigError::DevicesUnsupported { path: device.path.to_owned() });
-    }
+    let mut extensions = ExtensionSettings::default();
+    read_sections(reader, Stage::First, &BoardFacts::default(), &mut extensions)?;
 
     let name = member::name(reader)?;
     let discovery = cluster::discovery(reader)?;
@@ -59,23 +54,19 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     }
 
     let resources = store::resources(reader)?;
-    let services = services::settings(reader, uses_board_keys)?;
+    let facts =
+        BoardFacts { name: &name, uses_board_keys, has_profile: reader.raw.profile.is_some() };
+    read_sections(reader, Stage::AfterLimits, &facts, &mut extensions)?;
+
     let cluster = cluster::settings(reader, discovery)?;
     let store = store::settings(reader, &resources, &data_dir)?;
     let api = clients::api_settings(reader)?;
     let log = log_options(reader)?;
     let board = board_settings(reader)?;
     let on_alert = on_alert(reader)?;
-    #[cfg(feature = "gpio")]
-    devices::require_broker_for_topics(reader)?;
+    let integrations = IntegrationSettings { on_alert, command_socket: reader.command_socket()? };
     reader.warnings.extend(writers::warnings(reader.raw));
-
-    #[cfg(feature = "gpio")]
-    let devices = devices::settings(reader)?;
-    #[cfg(feature = "gpio")]
-    let pigpio = integrations::pigpio(reader)?;
-    #[cfg(feature = "gpio")]
-    devices::warn_about_double_inversion(reader, &name, devices.as_ref(), &pigpio);
+    read_sections(reader, Stage::Last, &facts, &mut extensions)?;
 
     Ok(Settings {
         dialect: reader.raw.dialect,
@@ -90,20 +81,24 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
         resources,
         log,
         board,
-        services,
-        #[cfg(feature = "gpio")]
-        devices,
-        integrations: IntegrationSettings {
-            on_alert,
-            #[cfg(feature = "gpio")]
-            pigpio,
-            #[cfg(feature = "gpio")]
-            mqtt: integrations::mqtt(reader)?,
-        },
-        mistakes: reader.mistakes.clone(),
+        integrations,
+        sections: reader.raw.sections,
+        extensions,
         // This field comes last, because reading the others can add warnings.
         warnings: reader.warnings.iter().map(|warning| logging::hide_secrets(warning)).collect(),
     })
+}
+
+fn read_sections(
+    reader: &mut SettingsReader<'_>,
+    stage: Stage,
+    facts: &BoardFacts<'_>,
+    extensions: &mut ExtensionSettings,
+) -> Result<(), ConfigError> {
+    for section in reader.raw.sections.in_stage(stage) {
+        section.read(reader, facts, extensions)?;
+    }
+    Ok(())
 }
 
 /// Like `settings`, but resolves only what is needed to run the configured external programs and to
@@ -116,15 +111,19 @@ pub(crate) fn program_settings(
     let name = member::name(reader)?;
     let data_dir = member::data_dir(reader, &name)?;
     let uses_board_keys = reader.is_explicit("discovery") || has_board_keys(&data_dir);
+    let facts = BoardFacts { name: &name, uses_board_keys, has_profile: false };
 
-    Ok(ProgramSettings {
-        data_dir,
-        name,
-        services: services::settings(reader, uses_board_keys)?,
-        on_alert: on_alert(reader)?,
-        #[cfg(feature = "gpio")]
-        devices: devices::settings(reader)?,
-    })
+    let mut extensions = ExtensionSettings::default();
+    for section in raw.sections.in_stage(Stage::AfterLimits) {
+        section.read_for_programs(reader, &facts, &mut extensions)?;
+    }
+    let on_alert = on_alert(reader)?;
+    for section in raw.sections.in_stage(Stage::Last) {
+        section.read_for_programs(reader, &facts, &mut extensions)?;
+    }
+
+    let command_socket = reader.command_socket()?;
+    Ok(ProgramSettings { name, data_dir, on_alert, command_socket, extensions })
 }
 
 /// A board keeps its keys once it has joined by URL or invited others, even without the URL.

@@ -1,6 +1,6 @@
 //! The effective settings: validated, typed, and with absolute paths.
 //!
-//! `resolve.rs` builds them, and the `run` module passes them on to the server's components.
+//! `resolve.rs` builds them, and `solder-daemon` passes them on to the server's components.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,13 +13,10 @@ use solder_base::tls::{CertificateRules, ClientPolicy};
 use solder_cluster::auth;
 use solder_cluster::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_cluster::join::JoinUrl;
-#[cfg(feature = "gpio")]
-use solder_device_runtime::{DeviceSettings, mqtt::Broker, pigpio::PigpioSettings};
 use solder_peer::{PeerUrl, Tls};
 use solder_programs::Program;
-use solder_service_runtime::ServiceSettings;
 
-use crate::{Dialect, SettingLocation};
+use crate::{Dialect, ExtensionSettings, Sections, SettingLocation};
 
 /// etcd's port for clients.
 const DEFAULT_CLIENT_PORT: u16 = 2379;
@@ -41,15 +38,32 @@ pub struct Settings {
     pub resources: ResourceLimits,
     pub log: logging::Options,
     pub board: BoardSettings,
-    pub services: ServiceSettings,
-    /// `None`: this board has no devices.
-    #[cfg(feature = "gpio")]
-    pub devices: Option<DeviceSettings>,
     pub integrations: IntegrationSettings,
-    /// Each is also among the `warnings`.
-    pub mistakes: Vec<crate::SettingMistake>,
+    /// The sections that have read `extensions`.
+    pub sections: Sections,
+    pub extensions: ExtensionSettings,
     /// Logged once logging has started.
     pub warnings: Vec<String>,
+}
+
+impl Settings {
+    /// See [`Section::has_devices`](crate::Section::has_devices).
+    pub fn has_devices(&self) -> bool {
+        self.sections.0.iter().any(|section| section.has_devices(self))
+    }
+
+    /// Lists the hardware that the settings need but this machine lacks. This is no error: the
+    /// server starts anyway, and the settings may be meant for another machine.
+    pub fn hardware_warnings(&self) -> Vec<String> {
+        self.sections.0.iter().flat_map(|section| section.hardware_warnings(self)).collect()
+    }
+
+    /// Takes only what a reload can change from `new`. Other settings can differ without an edit:
+    /// for example, the default name follows the host name.
+    pub fn take_reloadable(&mut self, new: Settings) {
+        self.integrations = new.integrations;
+        self.extensions = new.extensions;
+    }
 }
 
 /// Where clients connect.
@@ -140,6 +154,8 @@ pub struct ClusterSettings {
     pub cluster_token: String,
     /// Reject membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
+    /// This board may publish itself and its services by multicast DNS.
+    pub mdns_enabled: bool,
     /// Ignored `ETCD_` variables that a new cluster must not be created without.
     pub dropped_variables: Vec<String>,
 }
@@ -192,11 +208,9 @@ pub struct BoardSettings {
 pub struct IntegrationSettings {
     /// The program to run when a problem persists, and when it is resolved.
     pub on_alert: Option<Program>,
-    #[cfg(feature = "gpio")]
-    pub pigpio: PigpioSettings,
-    /// The MQTT broker to which the devices of all boards are published.
-    #[cfg(feature = "gpio")]
-    pub mqtt: Option<Broker>,
+    /// The socket of the systemd unit that runs external programs. With `None`, they run as
+    /// children of the server.
+    pub command_socket: Option<PathBuf>,
 }
 
 /// The certificate and key files for serving clients over HTTPS.

@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::system::if_exists;
-#[cfg(feature = "gpio")]
-use solder_device_runtime::DeviceSettings;
 use solder_programs::Program;
-use solder_service_runtime::ServiceSettings;
 
 use crate::error::ConfigError;
-use crate::file::{self, FileEntry};
+use crate::file::{self, FileEntry, FileError};
 use crate::raw::{self, RawSettings};
-use crate::{Dialect, Flags, HostInfo, KEYS, Key, Settings, drop_ins, resolve};
+use crate::{
+    Dialect, ExtensionSettings, Flags, HostInfo, Key, Sections, Settings, core_only, drop_ins,
+    resolve,
+};
 
 /// Everything that a server was configured with. The serialized form must stay compatible: after an
 /// upgrade, the new version reads what the old version has written.
@@ -54,9 +54,15 @@ impl ConfigFile {
         Ok(ConfigFile { path, content })
     }
 
-    pub(crate) fn entries(&self) -> Result<Vec<FileEntry>, ConfigError> {
-        file::parse_entries(&self.content)
-            .map_err(|source| ConfigError::File { path: self.path.clone(), source })
+    pub(crate) fn entries(&self, sections: Sections) -> Result<Vec<FileEntry>, ConfigError> {
+        file::parse_entries(&self.content, sections).map_err(|error| self.error(error, sections))
+    }
+
+    pub(crate) fn error(&self, error: FileError, sections: Sections) -> ConfigError {
+        ConfigError::File {
+            path: self.path.clone(),
+            source: core_only::with_advice(error, sections),
+        }
     }
 }
 
@@ -64,10 +70,10 @@ impl ConfigFile {
 pub struct ProgramSettings {
     pub name: String,
     pub data_dir: PathBuf,
-    pub services: ServiceSettings,
     pub on_alert: Option<Program>,
-    #[cfg(feature = "gpio")]
-    pub devices: Option<DeviceSettings>,
+    /// See [`IntegrationSettings`](crate::IntegrationSettings).
+    pub command_socket: Option<PathBuf>,
+    pub extensions: ExtensionSettings,
 }
 
 impl Sources {
@@ -98,26 +104,26 @@ impl Sources {
 
     /// Reads the files again for a reload, with the same flags and environment. Validates them like
     /// `program_settings`, both for the running server and for its next start.
-    pub fn reread(&self) -> Result<Sources, ConfigError> {
-        let mut new = self.with_current_files()?;
-        new.for_restart().program_settings()?;
+    pub fn reread(&self, sections: Sections) -> Result<Sources, ConfigError> {
+        let mut new = self.with_current_files(sections)?;
+        new.for_restart().program_settings(sections)?;
 
-        if new.needs_restart().is_empty() {
+        if new.needs_restart(sections).is_empty() {
             new.started_files = None;
         } else {
-            new.program_settings()?;
+            new.program_settings(sections)?;
         }
         Ok(new)
     }
 
     /// Like `reread`, but validates nothing, so that the caller can repair the files.
-    pub fn with_current_files(&self) -> Result<Sources, ConfigError> {
+    pub fn with_current_files(&self, sections: Sections) -> Result<Sources, ConfigError> {
         // A pipe would be empty by now, which would remove all devices.
         if let Some(path) = &self.config_path {
             drop_ins::reject_special_file(path)?;
         }
 
-        let files = read_files(&self.flags(), &self.host()?)?;
+        let files = read_files(&self.flags(sections), &self.host(sections)?)?;
         let started_files = self.started_files.as_ref().unwrap_or(&self.files).clone();
         Ok(Sources { files, started_files: Some(started_files), ..self.clone() })
     }
@@ -128,15 +134,15 @@ impl Sources {
     }
 
     /// Returns the keys that were edited since the start, and that a reload cannot change.
-    pub fn needs_restart(&self) -> Vec<&'static str> {
+    pub fn needs_restart(&self, sections: Sections) -> Vec<&'static str> {
         // `reread` has already reported invalid files.
-        let merged = self.host().and_then(|host| self.merge(&host));
+        let merged = self.host(sections).and_then(|host| self.merge(&host));
         merged.map(|(_, keys)| keys).unwrap_or_default()
     }
 
     /// Returns the names of the settings' environment variables that differ in `host`.
     pub fn changed_variables(&self, host: &HostInfo) -> Vec<String> {
-        let names = KEYS.iter().flat_map(Key::names).map(Key::env_name);
+        let names = host.sections.key_names().map(Key::env_name);
         names.filter(|name| self.environment.get(name) != host.environment.get(name)).collect()
     }
 
@@ -178,8 +184,8 @@ impl Sources {
     }
 
     /// Returns all settings of the server.
-    pub fn settings(&self) -> Result<Settings, ConfigError> {
-        let host = self.host()?;
+    pub fn settings(&self, sections: Sections) -> Result<Settings, ConfigError> {
+        let host = self.host(sections)?;
         let (mut raw, _) = self.merge(&host)?;
         raw.add_profile(&host)?;
 
@@ -189,8 +195,8 @@ impl Sources {
 
     /// Unlike `settings`, this reads no file that a setting names, such as a key or a board
     /// profile. So it still succeeds after such a file has been damaged or deleted.
-    pub fn program_settings(&self) -> Result<ProgramSettings, ConfigError> {
-        let host = self.host()?;
+    pub fn program_settings(&self, sections: Sections) -> Result<ProgramSettings, ConfigError> {
+        let host = self.host(sections)?;
         let (raw, _) = self.merge(&host)?;
         resolve::program_settings(&raw, &host)
     }
@@ -202,10 +208,10 @@ impl Sources {
     }
 
     /// Returns true if a restart would read the same configuration that is running.
-    pub fn is_up_to_date(&self) -> bool {
-        let Ok(host) = self.host() else { return false };
+    pub fn is_up_to_date(&self, sections: Sections) -> bool {
+        let Ok(host) = self.host(sections) else { return false };
         self.started_files.is_none()
-            && read_files(&self.flags(), &host).is_ok_and(|files| files == self.files)
+            && read_files(&self.flags(sections), &host).is_ok_and(|files| files == self.files)
     }
 
     pub(crate) fn files(&self) -> &[ConfigFile] {
@@ -214,7 +220,7 @@ impl Sources {
 
     /// Returns the settings that are in effect, and the keys whose edits are not.
     fn merge(&self, host: &HostInfo) -> Result<(RawSettings, Vec<&'static str>), ConfigError> {
-        let flags = self.flags();
+        let flags = self.flags(host.sections);
         let mut raw = RawSettings::merge(&flags, host, &self.files)?;
 
         let reverted = match &self.started_files {
@@ -224,18 +230,18 @@ impl Sources {
         Ok((raw, reverted))
     }
 
-    fn flags(&self) -> Flags {
-        let names = KEYS.iter().flat_map(Key::names);
+    fn flags(&self, sections: Sections) -> Flags {
+        let names = sections.key_names();
         Flags::from_pairs(names.map(|name| (name, self.flags.get(name).cloned())))
             .with_dialect(self.dialect)
     }
 
     /// Describes this machine, with the server's environment and current directory.
-    fn host(&self) -> Result<HostInfo, ConfigError> {
+    fn host(&self, sections: Sections) -> Result<HostInfo, ConfigError> {
         Ok(HostInfo {
             environment: self.environment.clone(),
             current_dir: self.current_dir.clone(),
-            ..HostInfo::detect()?
+            ..HostInfo::detect(sections)?
         })
     }
 }

@@ -2,8 +2,6 @@
 
 use strsim::osa_distance;
 
-use crate::Key;
-
 /// A suggestion may need one edit for this many letters of the name. One edit is always allowed.
 const LETTERS_PER_EDIT: usize = 3;
 
@@ -40,17 +38,6 @@ impl Hint {
     /// Suggests a candidate, if one is close to `name`.
     pub(crate) fn similar(name: &str, candidates: impl Iterator<Item = &'static str>) -> Hint {
         nearest(name, candidates).map_or(Hint::None, Hint::Similar)
-    }
-
-    /// Suggests a similar key of the table, or else to move a top-level setting out of the table.
-    pub(crate) fn for_table_key(key: &str, allowed: &[&'static str]) -> Hint {
-        if let Some(similar) = nearest(key, allowed.iter().copied()) {
-            Hint::Similar(similar)
-        } else if let Some(setting) = Key::find(key) {
-            Hint::BoardSetting(setting.name)
-        } else {
-            Hint::None
-        }
     }
 }
 

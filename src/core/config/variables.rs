@@ -8,7 +8,7 @@ use solder_base::input;
 use crate::error::ConfigError;
 use crate::raw::RawSettings;
 use crate::suggest::nearest;
-use crate::{Dialect, Flags, HostInfo, KEYS, Key, Origin};
+use crate::{Dialect, Flags, HostInfo, Key, Origin, Sections};
 
 const ETCD_PREFIX: &str = "ETCD_";
 const ETCD_CONFIG_FILE: &str = "ETCD_CONFIG_FILE";
@@ -49,8 +49,8 @@ pub(crate) fn has_etcd_file(flags: &Flags, host: &HostInfo) -> bool {
 }
 
 /// Returns the key for a variable such as `ETCD_DATA_DIR`.
-pub(crate) fn etcd_key(variable: &str) -> Option<&'static Key> {
-    let key = Key::find(&variable.strip_prefix(ETCD_PREFIX)?.replace('_', "-"))?;
+pub(crate) fn etcd_key(variable: &str, sections: Sections) -> Option<&'static Key> {
+    let key = sections.find_key(&variable.strip_prefix(ETCD_PREFIX)?.replace('_', "-"))?;
     key.names().any(|name| etcd_name(name) == variable).then_some(key)
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn dropped(raw: &RawSettings, host: &HostInfo) -> Vec<String> {
     }
 
     for (variable, text) in &host.environment {
-        let Some(key) = etcd_key(variable) else { continue };
+        let Some(key) = etcd_key(variable, host.sections) else { continue };
         let effective = raw.value(key.name);
         let text = input::unquote(text);
 
@@ -108,7 +108,7 @@ fn is_essential(key: &Key, text: &str) -> bool {
 /// Warns about variables that are misspelled or ignored. They are not errors, because other
 /// programs may use them.
 pub(crate) fn warnings(flags: &Flags, host: &HostInfo) -> Vec<String> {
-    let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::env_name).collect();
+    let known: Vec<String> = host.sections.key_names().map(Key::env_name).collect();
 
     let misspelled = host.environment.keys().filter_map(|name| spelling_warning(name, &known));
     let ignored = host.environment.keys().filter_map(|name| etcd_warning(name, flags, host));
@@ -129,7 +129,7 @@ fn spelling_warning(name: &str, known: &[String]) -> Option<String> {
 
 fn etcd_warning(name: &str, flags: &Flags, host: &HostInfo) -> Option<String> {
     let suffix = name.strip_prefix(ETCD_PREFIX)?;
-    match (flags.dialect, etcd_key(name)) {
+    match (flags.dialect, etcd_key(name, host.sections)) {
         (Dialect::Solder, Some(_)) => {
             Some(format!("{name} is ignored. Use SOLDER_{suffix} instead"))
         }

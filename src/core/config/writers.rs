@@ -12,9 +12,6 @@ use crate::Origin;
 use crate::file::FileEntry;
 use crate::raw::RawSettings;
 
-/// The keys of devices and services whose value is a program.
-const PROGRAM_KEYS: [&str; 3] = ["command", "sensor-command", "check-command"];
-
 pub(crate) fn warnings(raw: &RawSettings) -> Vec<String> {
     let alert_origin = raw.value("on-alert").source;
 
@@ -29,7 +26,8 @@ pub(crate) fn warnings(raw: &RawSettings) -> Vec<String> {
 }
 
 fn is_program(entry: &FileEntry) -> bool {
-    PROGRAM_KEYS.iter().any(|key| entry.key.eq_ignore_ascii_case(key))
+    let mut keys = entry.table.iter().flat_map(|table| table.kind.program_keys);
+    keys.any(|key| entry.key.eq_ignore_ascii_case(key))
 }
 
 /// Returns a warning if anyone but root and this user can write or replace `file`, which defines a

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
-use crate::Key;
 use crate::file::{FileEntry, FileError, LineError};
 use crate::suggest::Hint;
+use crate::{Key, Sections};
 
 const CLIENT_SECTION: &str = "client-transport-security";
 const PEER_SECTION: &str = "peer-transport-security";
@@ -54,7 +54,7 @@ pub enum YamlError {
 }
 
 /// Parses a file into entries, in file order.
-pub(crate) fn parse(file: &str) -> Result<Vec<FileEntry>, FileError> {
+pub(crate) fn parse(file: &str, sections: Sections) -> Result<Vec<FileEntry>, FileError> {
     let mut reader =
         YamlReader { parser: Parser::new_from_str(file), anchors: BTreeMap::new(), line: 1 };
 
@@ -65,6 +65,10 @@ pub(crate) fn parse(file: &str) -> Result<Vec<FileEntry>, FileError> {
             Value::Text(text) => entries.push(entry(key, text, line)),
             Value::Section(pairs) => entries.extend(section_entries(&key, pairs, line)?),
         }
+    }
+
+    for entry in &mut entries {
+        mark_nanoseconds(entry, sections);
     }
     Ok(entries)
 }
@@ -94,16 +98,15 @@ fn section_entries(name: &str, pairs: Vec<Pair>, line: usize) -> Result<Vec<File
 }
 
 fn entry(key: String, text: String, line: usize) -> FileEntry {
-    let mut entry = FileEntry { table: None, key, text, collection: None, is_null: false, line };
-    mark_nanoseconds(&mut entry);
-    entry
+    FileEntry { table: None, key, text, collection: None, is_null: false, line }
 }
 
 /// Adds the unit to a large duration that has none. etcd's file has durations in nanoseconds,
 /// whereas Solder's default unit is the second. Keys with their own unit, such as
 /// `heartbeat-interval` and `auth-token-ttl`, are not affected.
-pub(crate) fn mark_nanoseconds(entry: &mut FileEntry) {
-    let is_duration = entry.table.is_none() && Key::find(&entry.key).is_some_and(Key::is_duration);
+pub(crate) fn mark_nanoseconds(entry: &mut FileEntry, sections: Sections) {
+    let is_duration =
+        entry.table.is_none() && sections.find_key(&entry.key).is_some_and(Key::is_duration);
 
     // YAML also has the forms `5_000_000_000` and `5e9`.
     if is_duration

@@ -41,7 +41,7 @@ async fn announce_member(
 
     if !member.joining().is_announced() {
         let address_can_change = network.is_some_and(|network| !network.has_fixed_urls());
-        if address_can_change && settings.services.mdns_enabled {
+        if address_can_change && settings.cluster.mdns_enabled {
             member.joining().announce_while_inviting(announcer, &service).await;
         }
         return;

@@ -34,7 +34,7 @@ impl AlertTask {
             let _ = updates.force_send(program);
         } else if let Some(program) = program {
             let (updates, receiver) = bounded(1);
-            let runner = ProgramRunner(settings.services.command_socket.clone());
+            let runner = ProgramRunner(settings.integrations.command_socket.clone());
             let sending = send_alerts(self.api.clone(), program, runner, receiver);
             self.running = Some((self.executor.spawn(sending.boxed_local()), updates));
         }

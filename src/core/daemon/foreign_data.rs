@@ -10,7 +10,7 @@ use solder_client::rpc::conditions::DISCOVERY_IGNORED;
 use solder_cluster::board::DataDir;
 use solder_cluster::join::{JoinUrl, KeyOrigin};
 use solder_cluster::startup::{StoreUse, find_store_use, was_founded_with};
-use solder_config::{DeviceKeyLayout, Settings};
+use solder_config::Settings;
 use solder_peer::TlsIdentity;
 
 use super::error::ServeError;
@@ -67,7 +67,7 @@ pub(super) fn decide(
 
 /// Returns how the store has been used, or `None` if it is unused.
 fn store_use(settings: &Settings, url: &JoinUrl, has_joined: bool) -> Option<StoreUse> {
-    match find_store_use(&settings.data_dir, &url.token, Some(&DeviceKeyLayout)) {
+    match find_store_use(&settings.data_dir, &url.token, settings.sections.device_keys()) {
         Ok(None) if has_joined => Some(StoreUse::OtherMembers),
         Ok(store_use) => store_use,
         // A store that cannot be read counts as used, so it is never deleted.

@@ -19,7 +19,6 @@
 //! Large futures are boxed before they are spawned or combined. Each move would otherwise copy them
 //! on the stack, and stack pages that startup has touched stay resident.
 
-pub mod abandoned_outputs;
 mod addresses;
 mod admission;
 mod advertise;

@@ -172,7 +172,7 @@ impl DynamicStartup<'_> {
         } else if let Some(network) = &mut self.options.membership.peer_network {
             let joined = JoinedUrl::read(data_dir);
             network.hints.extend(joined.member_hosts());
-            network.is_announced |= joined.uses_mdns && self.settings.services.mdns_enabled;
+            network.is_announced |= joined.uses_mdns && self.settings.cluster.mdns_enabled;
         }
     }
 

@@ -9,7 +9,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OTHER_DATA_DIR;
 use solder_cluster::board;
 use solder_cluster::startup::find_store_use;
-use solder_config::{DeviceKeyLayout, Settings};
+use solder_config::{Sections, Settings};
 
 use crate::DEMO_PID_VAR;
 
@@ -34,11 +34,11 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
     }
 
     let dir = &settings.data_dir;
-    let others = other_data_dirs(dir);
+    let others = other_data_dirs(dir, settings.sections);
     if others.is_empty() {
         return None;
     }
-    if board::has_data(dir) && !is_unused(dir) {
+    if board::has_data(dir) && !is_unused(dir, settings.sections) {
         return None;
     }
 
@@ -54,13 +54,13 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
     Some(OTHER_DATA_DIR.with(details, fixes.join("; ")))
 }
 
-fn is_unused(dir: &Path) -> bool {
+fn is_unused(dir: &Path, sections: Sections) -> bool {
     let no_discovery_token = "";
-    matches!(find_store_use(dir, no_discovery_token, Some(&DeviceKeyLayout)), Ok(None))
+    matches!(find_store_use(dir, no_discovery_token, sections.device_keys()), Ok(None))
 }
 
 /// Used data directories that no process has open, with the names of their members.
-fn other_data_dirs(dir: &Path) -> BTreeMap<PathBuf, String> {
+fn other_data_dirs(dir: &Path, sections: Sections) -> BTreeMap<PathBuf, String> {
     let own = fs::canonicalize(dir).ok();
 
     let mut found = BTreeMap::new();
@@ -71,7 +71,7 @@ fn other_data_dirs(dir: &Path) -> BTreeMap<PathBuf, String> {
         }
 
         let Some(name) = board::member_name(&path) else { continue };
-        if !board::is_in_use(&path) && !is_unused(&path) {
+        if !board::is_in_use(&path) && !is_unused(&path, sections) {
             found.insert(path, name);
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use serde::Serialize;
-use solder_cli::{Format, Output, Printer, Report, crash, running_config};
+use solder_cli::{Format, Output, Printer, Report, crash, sections};
 use solder_cluster::board::is_in_use;
 use solder_config::{Flags, ProgramSettings};
 use solder_device_logic::Level;
@@ -19,7 +19,8 @@ use solder_process::systemd::config_copy::{self, ConfigCopy};
 use solder_process::systemd::next_start;
 use solder_process::{CliError, CliResult, ErrorCode};
 
-use super::{guards, server_settings};
+use super::{crash_handler, guards, running_config, server_settings};
+use crate::settings::HasDevices as _;
 
 #[derive(Args)]
 pub(crate) struct FailSafeArgs {
@@ -102,7 +103,7 @@ pub(crate) fn run(args: &FailSafeArgs, printer: Printer) -> CliResult {
 
 fn drive_after_exit(flags: &Flags, printer: Printer) -> CliResult {
     let settings = settings_after_exit(flags)?;
-    if settings.devices.is_none() {
+    if settings.devices().is_none() {
         return Ok(());
     }
 
@@ -121,7 +122,7 @@ fn drive_after_exit(flags: &Flags, printer: Printer) -> CliResult {
 /// Prefers the configuration that the server last ran with, because the file may have been edited.
 fn settings_after_exit(flags: &Flags) -> CliResult<ProgramSettings> {
     if let Some(sources) = running_config::load()
-        && let Ok(settings) = sources.program_settings()
+        && let Ok(settings) = sources.program_settings(sections())
     {
         return Ok(settings);
     }
@@ -136,7 +137,7 @@ fn settings_after_exit(flags: &Flags) -> CliResult<ProgramSettings> {
 
 /// The crash handler passes the server's settings on standard input.
 fn drive_during_crash(printer: Printer) -> CliResult {
-    let sources = crash::fail_safe::resume()
+    let sources = crash_handler::resume()
         .map_err(|error| CliError::other(format!("cannot read the server's settings: {error}")))?;
 
     // A reload replaces root's copy before it updates the crash handler.
@@ -145,23 +146,23 @@ fn drive_during_crash(printer: Printer) -> CliResult {
         Some(copy) if copy.is_complete => copy.sources,
         _ => sources,
     };
-    drive_outputs(&sources.program_settings()?, printer)
+    drive_outputs(&sources.program_settings(sections())?, printer)
 }
 
 /// Drives even a plain lamp, because nothing can switch it once its file is out of use.
 fn drive_drop_ins(printer: Printer) -> CliResult {
     let sources = match ConfigCopy::current() {
         Some(copy) => copy.sources,
-        None => next_start::sources()?,
+        None => next_start::sources(sections())?,
     };
-    let drop_ins = sources.drop_ins()?;
+    let drop_ins = sources.drop_ins(sections())?;
     let names: BTreeSet<String> = drop_ins.into_iter().flat_map(|file| file.devices).collect();
     if names.is_empty() {
         return Ok(());
     }
 
-    let settings = sources.program_settings()?;
-    let Some(devices) = &settings.devices else { return Ok(()) };
+    let settings = sources.program_settings(sections())?;
+    let Some(devices) = settings.devices() else { return Ok(()) };
     check_server_is_stopped(&settings)?;
 
     let mut selected = names.iter().filter_map(|name| devices.devices.get(name));
@@ -187,7 +188,7 @@ fn check_server_is_stopped(settings: &ProgramSettings) -> CliResult {
 }
 
 fn drive_outputs(settings: &ProgramSettings, printer: Printer) -> CliResult {
-    let Some(devices) = &settings.devices else { return Ok(()) };
+    let Some(devices) = settings.devices() else { return Ok(()) };
     report(devices, drive_to_safe_levels(devices, &settings.data_dir), printer)
 }
 

@@ -10,6 +10,7 @@
 
 use solder_base::system::act_as_owner;
 use solder_cli::Output;
+use solder_cli::sections;
 use solder_config::{Flags, ProgramSettings, Sources};
 use solder_device_runtime::GuardFile;
 use solder_process::systemd::config_copy::ConfigCopy;
@@ -45,6 +46,6 @@ fn load_settings(flags: &Flags) -> CliResult<ProgramSettings> {
 
     // The service's environment names the data directory. This runs outside the service, so
     // rebuild that environment from the unit.
-    let (flags, host) = config_context(flags.clone())?;
-    Ok(Sources::read(&flags, &host, None)?.program_settings()?)
+    let (flags, host) = config_context(flags.clone(), sections())?;
+    Ok(Sources::read(&flags, &host, None)?.program_settings(sections())?)
 }

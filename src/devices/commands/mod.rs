@@ -1,6 +1,8 @@
 //! The commands for devices. `top_level` lists them, and each has a module of its own.
 
 #[cfg(feature = "gpio")]
+mod crash_handler;
+#[cfg(feature = "gpio")]
 mod fail_safe;
 #[cfg(feature = "gpio")]
 mod gpio;
@@ -9,7 +11,11 @@ mod guards;
 mod lookups;
 mod outline;
 #[cfg(feature = "gpio")]
+mod retire;
+#[cfg(feature = "gpio")]
 mod run_device;
+#[cfg(feature = "gpio")]
+mod running_config;
 #[cfg(feature = "gpio")]
 mod server_settings;
 mod status;
@@ -25,6 +31,8 @@ use solder_base::types::Bytes;
 use solder_cli::Action;
 use solder_cli::{Commands, Outline, Session};
 use solder_client::rpc::WireEnds;
+#[cfg(feature = "gpio")]
+use solder_config::{ProgramSettings, Settings, Sources};
 use solder_device_logic::{DeviceName, KeyPart};
 use solder_process::{CliError, CliResult};
 
@@ -76,6 +84,31 @@ impl Commands for crate::Devices {
     #[cfg(feature = "gpio")]
     fn confirm_reload(&self, session: &Session) -> CliResult {
         async_io::block_on(crate::definitions::meaning::confirm_reload(session))
+    }
+
+    #[cfg(feature = "gpio")]
+    fn before_serving(&self, settings: &Settings, sources: &Sources) {
+        crash_handler::arm_at_startup(settings, sources);
+    }
+
+    #[cfg(feature = "gpio")]
+    fn arm_fail_safe(&self, sources: &Sources) -> std::io::Result<()> {
+        crash_handler::arm(sources)
+    }
+
+    #[cfg(feature = "gpio")]
+    fn on_crash(&self, signal: std::ffi::c_int) {
+        crash_handler::exec(signal);
+    }
+
+    #[cfg(feature = "gpio")]
+    fn retire_outputs(
+        &self,
+        old: &ProgramSettings,
+        new: &ProgramSettings,
+        skipped: Option<&ProgramSettings>,
+    ) {
+        retire::retire_outputs(old, new, skipped);
     }
 
     fn rule_key(&self, WireEnds { input, output }: &WireEnds) -> Option<CliResult<Bytes>> {

@@ -5,6 +5,7 @@
 //! the file. The copy is *incomplete* if a wrapper starts the server, because the server's flags
 //! and environment are then unknown.
 
+use solder_cli::sections;
 use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
 use solder_process::systemd::config_copy::{self, ConfigCopy};
 use solder_process::systemd::next_start;
@@ -14,8 +15,8 @@ use solder_process::{CliError, CliResult};
 /// flags or environment variables.
 pub(super) fn of_selected_server(flags: &Flags) -> CliResult<ProgramSettings> {
     let is_outside_service = config_copy::own_invocation().is_none();
-    let selects_other_server =
-        is_outside_service && solder_config::has_explicit_settings(flags, &HostInfo::detect()?);
+    let selects_other_server = is_outside_service
+        && solder_config::has_explicit_settings(flags, &HostInfo::detect(sections())?);
 
     let copy = ConfigCopy::current();
     if selects_other_server {
@@ -29,7 +30,9 @@ pub(super) fn of_selected_server(flags: &Flags) -> CliResult<ProgramSettings> {
 /// `from_flags`.
 pub(super) fn of_service(flags: &Flags, copy: Option<&ConfigCopy>) -> CliResult<ProgramSettings> {
     match copy {
-        Some(copy) if copy.is_complete => copy.sources.program_settings().map_err(CliError::daemon),
+        Some(copy) if copy.is_complete => {
+            copy.sources.program_settings(sections()).map_err(CliError::daemon)
+        }
         _ => from_flags(flags, copy),
     }
 }
@@ -37,19 +40,19 @@ pub(super) fn of_service(flags: &Flags, copy: Option<&ConfigCopy>) -> CliResult<
 /// The configuration of `solder.service` with the config files as they are now.
 pub(super) fn edited_sources() -> CliResult<Sources> {
     match ConfigCopy::current() {
-        Some(copy) => Ok(copy.sources.reread()?),
-        None => next_start::sources(),
+        Some(copy) => Ok(copy.sources.reread(sections())?),
+        None => next_start::sources(sections()),
     }
 }
 
 /// The settings that this process's flags and environment select. If they select the config file
 /// that is saved in `copy`, the saved content is used.
 pub(super) fn from_flags(flags: &Flags, copy: Option<&ConfigCopy>) -> CliResult<ProgramSettings> {
-    let mut context = HostInfo::detect().map_err(CliError::daemon)?;
+    let mut context = HostInfo::detect(sections()).map_err(CliError::daemon)?;
     let directory = context.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
     directory.or_insert_with(|| "/etc/solder".to_owned());
 
     Sources::read(flags, &context, copy.map(|copy| &copy.sources))
-        .and_then(|sources| sources.program_settings())
+        .and_then(|sources| sources.program_settings(sections()))
         .map_err(CliError::daemon)
 }

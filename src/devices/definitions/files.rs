@@ -8,9 +8,8 @@ use std::{env, io};
 
 use rustix::fs::{FlockOperation, flock};
 use solder_base::system::{create_private, sync_directory};
-use solder_config::{
-    ConfigError, Definition, Item, Settings, Sources, TableKind, TableName, device_settings,
-};
+use solder_cli::sections;
+use solder_config::{ConfigError, Definition, Item, Settings, Sources, TableName};
 use solder_device_runtime::RenameNotes;
 use solder_process::systemd::config_copy::ConfigCopy;
 use solder_process::systemd::config_edit::{FileEdit, require_permission};
@@ -19,6 +18,8 @@ use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::device_flags::parse_value;
 use super::error::DefineError;
+use crate::settings::TABLES;
+use crate::settings::edit::device_settings;
 
 /// A device, and the file that defines it.
 pub(crate) struct DeviceFile {
@@ -57,8 +58,8 @@ impl ServiceFiles {
 
     /// Finds the file of a device. Fails if replacing that file would lose anything else.
     pub(crate) fn find(&self, name: &str) -> CliResult<Option<DeviceFile>> {
-        let definitions = self.sources.definitions()?;
-        let device = Item::device(name);
+        let definitions = self.sources.definitions(sections())?;
+        let device = Item::table(&TABLES, name);
 
         // The main file comes first. If a drop-in duplicates its device, choose the drop-in.
         let found = definitions.iter().rfind(|definition| definition.item.matches(&device));
@@ -79,8 +80,9 @@ impl ServiceFiles {
 
     /// Returns a file that defines the device, whatever else it contains.
     pub(crate) fn definition(&self, name: &str) -> Result<Option<DeviceFile>, ConfigError> {
-        let device = Item::device(name);
-        Ok(device_files(&self.sources)?.find(|file| Item::device(&file.name).matches(&device)))
+        let device = Item::table(&TABLES, name);
+        Ok(device_files(&self.sources)?
+            .find(|file| Item::table(&TABLES, &file.name).matches(&device)))
     }
 
     pub(crate) fn device_names(&self) -> Result<BTreeSet<String>, ConfigError> {
@@ -104,7 +106,8 @@ impl ServiceFiles {
             return Err(DefineError::LinkedFile { name: file.name.clone(), path }.coded());
         }
 
-        let items_in_file = self.sources.definitions()?.iter().filter(|it| it.path == path).count();
+        let items_in_file =
+            self.sources.definitions(sections())?.iter().filter(|it| it.path == path).count();
         if items_in_file > 1 || path != self.drop_in_path(&file.name) {
             return Ok(path);
         }
@@ -130,8 +133,8 @@ impl ServiceFiles {
 
     /// Returns the settings that a reload would result in. The files must also suit a restart.
     pub(crate) fn settings(&self) -> Result<Settings, ConfigError> {
-        self.sources.for_restart().settings()?;
-        self.sources.settings()
+        self.sources.for_restart().settings(sections())?;
+        self.sources.settings(sections())
     }
 
     /// Like `settings`, after a device has been staged. An error in that device omits the file and
@@ -139,7 +142,7 @@ impl ServiceFiles {
     pub(crate) fn staged_settings(&self, file: &DeviceFile) -> CliResult<Settings> {
         self.settings().map_err(|error| match error {
             ConfigError::Table { table, source, .. }
-                if Item::Table(table.clone()).matches(&Item::device(&file.name)) =>
+                if Item::Table(table.clone()).matches(&Item::table(&TABLES, &file.name)) =>
             {
                 CliError::other(format!("{table}: {source}")).with_code(ErrorCode::InvalidConfig)
             }
@@ -150,7 +153,9 @@ impl ServiceFiles {
     /// Returns a device's settings, with their keys in lower case. They need not be valid.
     pub(crate) fn table(&self, file: &DeviceFile) -> toml::Table {
         let mut table = toml::Table::new();
-        for (key, text) in device_settings(self.content(file), &file.name).unwrap_or_default() {
+        for (key, text) in
+            device_settings(self.content(file), sections(), &file.name).unwrap_or_default()
+        {
             let key = key.to_ascii_lowercase();
             let value = parse_value(&key, &text);
             table.insert(key, value);
@@ -224,7 +229,7 @@ impl ServiceFiles {
     }
 
     pub(crate) fn rename_notes(&self) -> CliResult<RenameNotes> {
-        let data_dir = self.sources.program_settings()?.data_dir;
+        let data_dir = self.sources.program_settings(sections())?.data_dir;
         RenameNotes::read(&data_dir).map_err(|error| CliError::file(&data_dir, &error))
     }
 
@@ -246,10 +251,14 @@ impl ServiceFiles {
 }
 
 fn device_files(sources: &Sources) -> Result<impl Iterator<Item = DeviceFile>, ConfigError> {
-    Ok(sources.definitions()?.into_iter().filter_map(|Definition { item, path, .. }| match item {
-        Item::Table(TableName { kind: TableKind::Device, name }) => Some(DeviceFile { name, path }),
-        _ => None,
-    }))
+    Ok(sources.definitions(sections())?.into_iter().filter_map(
+        |Definition { item, path, .. }| match item {
+            Item::Table(TableName { kind, name }) if *kind == TABLES => {
+                Some(DeviceFile { name, path })
+            }
+            _ => None,
+        },
+    ))
 }
 
 /// Reads the current files with the service's flags and environment. Root's copy also has the
@@ -260,10 +269,10 @@ fn read_sources(unit: &Unit) -> CliResult<Sources> {
         && !selects_other_directory
         && let Some(copy) = ConfigCopy::current()
     {
-        return Ok(copy.sources.with_current_files()?);
+        return Ok(copy.sources.with_current_files(sections())?);
     }
 
-    Ok(unit.sources()?)
+    Ok(unit.sources(sections())?)
 }
 
 /// Creates the directory if necessary, and locks it until the returned file is closed.

@@ -1,13 +1,13 @@
 //! Finds the ways in which a new definition can run a load that the old one kept off.
 
 use solder_cli::prompt;
-use solder_config::RULE_KEYS;
 use solder_device_runtime::DeviceConfig;
 use solder_process::CliResult;
 use toml::{Table, Value};
 
 use super::device_flags::DeviceFlags;
 use super::error::DefineError;
+use crate::settings::RULE_KEYS;
 
 /// Besides an output's [`RULE_KEYS`], these settings protect a load, or keep a wrong reading from
 /// switching it.

@@ -3,7 +3,7 @@
 //! Rules and limits store plain numbers and states. After a thermometer has changed from °C to °F,
 //! a limit that was written as `above 2°C` lets a pump run in a hard frost.
 
-use solder_cli::{Session, prompt};
+use solder_cli::{Session, prompt, sections};
 use solder_config::Settings;
 use solder_device_logic::{DeviceName, KeyPart, Quantity};
 use solder_device_runtime::DeviceConfig;
@@ -14,6 +14,7 @@ use solder_process::systemd::config_copy::ConfigCopy;
 use super::error::DefineError;
 use super::local_server::LocalServer;
 use super::stored_keys::{StoredKey, StoredKeys};
+use crate::settings::HasDevices as _;
 
 /// A device whose values get another meaning.
 struct Redefinition<'a> {
@@ -63,8 +64,9 @@ pub(crate) async fn confirm_pending_edits(session: &Session) -> CliResult {
 async fn warn_about_pending_edits(session: &Session) -> bool {
     let Some(unit) = Unit::find().filter(|unit| unit.is_running) else { return false };
     let Some(ConfigCopy { sources, .. }) = ConfigCopy::current() else { return false };
-    let edited = sources.with_current_files().and_then(|sources| sources.settings());
-    let (Ok(old), Ok(new)) = (sources.settings(), edited) else { return false };
+    let edited =
+        sources.with_current_files(sections()).and_then(|sources| sources.settings(sections()));
+    let (Ok(old), Ok(new)) = (sources.settings(sections()), edited) else { return false };
 
     warn(&old, &new, &unit, session).await
 }
@@ -90,7 +92,7 @@ async fn warn(old: &Settings, new: &Settings, unit: &Unit, session: &Session) ->
 }
 
 fn find_redefinitions<'a>(old: &'a Settings, new: &Settings) -> Vec<Redefinition<'a>> {
-    let (Some(old), Some(new)) = (&old.devices, &new.devices) else { return Vec::new() };
+    let (Some(old), Some(new)) = (old.devices(), new.devices()) else { return Vec::new() };
     let added = || new.devices.iter().filter(|(name, _)| !old.devices.contains_key(*name));
 
     let mut redefinitions = Vec::new();

@@ -27,6 +27,7 @@ use solder_config::Settings;
 use solder_process::{CliError, CliResult, ErrorCode};
 
 use self::device_flags::DeviceFlags;
+use crate::settings::DeviceExtras;
 
 /// Writes a device's name as a key of the config file.
 fn toml_key(name: &str) -> String {
@@ -47,8 +48,10 @@ pub(crate) fn reject_mistakes(
     new: &Settings,
 ) -> CliResult {
     let mut messages = Vec::new();
-    for mistake in new.mistakes.iter().filter(|mistake| mistake.device == name) {
-        if flags.contains(mistake.key) || old.is_none_or(|old| !old.mistakes.contains(mistake)) {
+    for mistake in DeviceExtras::of(new).mistakes.iter().filter(|mistake| mistake.device == name) {
+        if flags.contains(mistake.key)
+            || old.is_none_or(|old| !DeviceExtras::of(old).mistakes.contains(mistake))
+        {
             messages.push(mistake.to_string());
         }
     }

@@ -1,7 +1,7 @@
 //! Runs devices in the server.
 
 #[cfg(feature = "gpio")]
-mod abandoned_outputs;
+pub(crate) mod abandoned_outputs;
 #[cfg(feature = "gpio")]
 mod mqtt;
 #[cfg(feature = "gpio")]

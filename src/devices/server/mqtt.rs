@@ -11,6 +11,8 @@ use solder_daemon::Executor;
 use solder_device_runtime::View;
 use solder_device_runtime::mqtt::{self, Broker, MqttInputs, Tls};
 
+use crate::settings::{DeviceExtras, HasDevices as _};
+
 /// Dropping this disconnects from the broker.
 pub(super) struct MqttTask {
     broker: Option<Broker>,
@@ -28,7 +30,7 @@ struct SubscriberTask {
 
 impl MqttTask {
     pub(super) fn start(view: &View, settings: &Settings, executor: &Executor) -> MqttTask {
-        let broker = settings.integrations.mqtt.clone();
+        let broker = DeviceExtras::of(settings).mqtt.clone();
         let ca = broker.as_ref().and_then(read_ca);
         MqttTask { broker, ca, task: spawn(view, settings, executor), subscriber: None }
     }
@@ -57,7 +59,7 @@ impl MqttTask {
         settings: &Settings,
         executor: &Executor,
     ) -> bool {
-        let broker = settings.integrations.mqtt.clone();
+        let broker = DeviceExtras::of(settings).mqtt.clone();
         let ca = match broker.clone() {
             Some(broker) => unblock(move || read_ca(&broker)).await,
             None => None,
@@ -77,7 +79,7 @@ impl MqttTask {
 }
 
 fn spawn(view: &View, settings: &Settings, executor: &Executor) -> Option<Task<()>> {
-    let broker = settings.integrations.mqtt.clone()?;
+    let broker = DeviceExtras::of(settings).mqtt.clone()?;
     let data_dir = settings.data_dir.clone();
     Some(
         executor
@@ -86,7 +88,7 @@ fn spawn(view: &View, settings: &Settings, executor: &Executor) -> Option<Task<(
 }
 
 fn mqtt_inputs(settings: &Settings) -> MqttInputs {
-    let devices = settings.devices.iter().flat_map(|local| &local.devices);
+    let devices = settings.devices().into_iter().flat_map(|local| &local.devices);
     devices
         .filter_map(|(name, device)| Some((name.clone(), device.mqtt_input()?.clone())))
         .collect()

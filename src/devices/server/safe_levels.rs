@@ -6,10 +6,12 @@ use solder_config::Settings;
 use solder_device_logic::Level;
 use solder_device_runtime::{HardwareError, Marker};
 
+use crate::settings::HasDevices as _;
+
 /// Drives the outputs that may have been left on to their safe level. The agent must not be
 /// running. Returns false if an output has failed.
 pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
-    let Some(local) = settings.devices.clone() else { return true };
+    let Some(local) = settings.devices().cloned() else { return true };
     let data_dir = settings.data_dir.clone();
     let results =
         unblock(move || solder_device_runtime::drive_to_safe_levels(&local, &data_dir)).await;

@@ -25,6 +25,7 @@ use solder_device_runtime::{
 use super::mqtt::MqttTask;
 use super::safe_levels::{log_safe_levels, make_outputs_safe};
 use crate::api::DeviceApi;
+use crate::settings::{DeviceExtras, HasDevices as _};
 
 /// The pigpio sockets, in the order of the settings.
 pub(super) struct PigpioSockets(Vec<TcpListener>);
@@ -32,7 +33,7 @@ pub(super) struct PigpioSockets(Vec<TcpListener>);
 impl PigpioSockets {
     pub(super) fn bind(settings: &Settings) -> Result<PigpioSockets, ServeError> {
         let mut sockets = Vec::new();
-        for &(address, _) in &settings.integrations.pigpio.listen {
+        for &(address, _) in &DeviceExtras::of(settings).pigpio.listen {
             let socket = listen_freebind(address).map_err(|error| {
                 ServeError::Extension(format!("--pigpio cannot listen on {address}: {error}"))
             })?;
@@ -117,7 +118,7 @@ impl DeviceTasks {
             view,
         };
 
-        match settings.devices.clone() {
+        match settings.devices().cloned() {
             Some(local) => started.start_agent(local, &settings.data_dir),
             None => {
                 started.cleanup = Some(
@@ -155,7 +156,7 @@ impl DeviceTasks {
     /// Serves each pigpio socket with the lines of the board that it names, or else of this board.
     fn start_pigpio(&mut self, sockets: PigpioSockets, settings: &Settings) {
         let cluster = self.view.cluster();
-        let config = &settings.integrations.pigpio;
+        let config = &DeviceExtras::of(settings).pigpio;
 
         for (listener, (_, board)) in sockets.0.into_iter().zip(&config.listen) {
             let pins = if let Some(board) = board
@@ -210,7 +211,7 @@ impl DeviceTasks {
 
     /// Returns `None` if this board neither has nor needs an agent.
     fn agent_settings(&self, settings: &Settings) -> Option<DeviceSettings> {
-        settings.devices.as_ref().or(self.empty_settings.as_ref()).cloned()
+        settings.devices().or(self.empty_settings.as_ref()).cloned()
     }
 
     /// Drives the outputs that need it to their safe level, and saves the history.
@@ -230,7 +231,7 @@ impl DeviceTasks {
 
     /// After `stop_agent`, drives the remaining outputs to their safe level too.
     async fn make_plain_outputs_safe(&mut self, settings: &Settings) {
-        let Some(local) = settings.devices.clone() else { return };
+        let Some(local) = settings.devices().cloned() else { return };
 
         // The agent holds its GPIO lines until its task has ended.
         for task in self.tasks.drain(..) {
@@ -245,7 +246,7 @@ impl DeviceTasks {
 
 /// Shows the mistakes in the device settings, or withdraws them. They have been logged already.
 fn report_mistakes(settings: &Settings, cluster: &Cluster) {
-    let mistakes = &settings.mistakes;
+    let mistakes = &DeviceExtras::of(settings).mistakes;
     if mistakes.is_empty() {
         return cluster.clear(conditions::CONFIG_SUSPECT);
     }

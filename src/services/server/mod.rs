@@ -17,6 +17,7 @@ use solder_service_runtime::{Catalog, HealthyNames, ServicesHandle};
 
 use crate::Services;
 use crate::api::ServiceApi;
+use crate::settings::HasServices as _;
 
 impl Component for Services {
     fn bind(&self, settings: &Settings) -> Result<Box<dyn Bound>, ServeError> {
@@ -42,10 +43,10 @@ impl Bound for DnsListeners {
 /// machine may have it.
 fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, DnsBindError> {
     let mut bound = Vec::new();
-    for address in &settings.services.dns {
+    for address in &settings.services().dns {
         match dns::bind(*address) {
             Ok(dns) => bound.push(dns),
-            Err(error) if settings.services.dns_is_optional => {
+            Err(error) if settings.services().dns_is_optional => {
                 log::info!("{error}. DNS is disabled on this board")
             }
             Err(error) => return Err(error),
@@ -78,8 +79,8 @@ impl Running for ServiceTasks {
     ) -> Boxed<'a, Vec<String>> {
         Box::pin(async {
             self.handle.reread_file();
-            if new.services.services == old.services.services
-                && new.services.check_networks == old.services.check_networks
+            if new.services().services == old.services().services
+                && new.services().check_networks == old.services().check_networks
             {
                 return Vec::new();
             }
@@ -107,20 +108,20 @@ impl ServiceTasks {
         let names = Rc::new(HealthyNames::default());
 
         let data_dir = settings.data_dir.clone();
-        let config = settings.services.clone();
+        let config = settings.services().clone();
         let serving =
             solder_service_runtime::run(cluster.clone(), config, data_dir, requests, names.clone());
         let mut tasks = vec![executor.spawn(serving.boxed_local())];
 
         let catalog = Rc::new(Catalog::new(cluster.clone()));
-        catalog.set_budget(settings.services.budget);
+        catalog.set_budget(settings.services().budget);
         let followed = catalog.clone();
         tasks.push(executor.spawn(async move { followed.follow().await }.boxed_local()));
 
         let consul_served = Rc::<Signal>::default();
         tasks.push(executor.spawn(return_free_pages_after(consul_served.clone()).boxed_local()));
 
-        if settings.services.mdns_enabled {
+        if settings.services().mdns_enabled {
             let cluster = cluster.clone();
             let catalog = catalog.clone();
             let announcer = mdns.clone();
@@ -147,7 +148,7 @@ impl ServiceTasks {
     /// Applies reloaded settings. The first service also enables DNS on its default address.
     /// Returns the number of instances that are skipped.
     async fn apply(&mut self, settings: &Settings) -> usize {
-        let skipped = self.handle.reconfigure(settings.services.clone()).await;
+        let skipped = self.handle.reconfigure(settings.services().clone()).await;
         if let Err(error) = &skipped {
             log::warn!("cannot reload the services: {error}");
         }

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use solder_config::{Flags, HostInfo, Settings};
+use solder_config::{Flags, HostInfo, Sections, Settings};
 use solder_device_logic::controller::Role;
 use solder_device_logic::{EffectError, Level};
+use solder_devices::Devices;
+use solder_devices::settings::HasDevices as _;
 use tempfile::TempDir;
 use test_support::recipe::Recipe;
 
@@ -31,7 +33,8 @@ pub(super) struct RecipeBoard<'a> {
 
 impl RecipeBoard<'_> {
     pub(super) fn new(recipe: &Recipe) -> RecipeBoard<'_> {
-        let settings = parse_config(&recipe.config).devices.expect("the recipe has devices");
+        let settings =
+            parse_config(&recipe.config).devices().cloned().expect("the recipe has devices");
         let mut pair = BoardPair::new();
         pair.calendar = calendar(BERLIN, "");
         pair.calendar.location = settings.location;
@@ -165,6 +168,9 @@ fn parse_config(config: &str) -> Settings {
         ("config-file", Some(path.display().to_string())),
         ("gpio", Some("simulated".to_owned())),
     ]);
-    let host = HostInfo { environment: BTreeMap::new(), ..HostInfo::detect().unwrap() };
+    let host = HostInfo {
+        environment: BTreeMap::new(),
+        ..HostInfo::detect(Sections(&[&Devices])).unwrap()
+    };
     solder_config::resolve(&flags, &host).unwrap_or_else(|error| panic!("{error}\n{config}"))
 }

@@ -1,13 +1,14 @@
-//! Generates `docs/reference/settings.md` from the server's table of settings, `KEYS`. The test
+//! Generates `docs/reference/settings.md` from the keys of the core and the extensions. The test
 //! fails if the page differs, and `UPDATE_GOLDENFILES=1` rewrites it.
 //!
 //! Each `Key` is a setting that Solder supports, or a setting of etcd that Solder ignores or
 //! rejects.
 
-use solder_config::{Handling, KEYS, Key, KeySpec};
+use solder_config::{Handling, Key, KeySpec};
 
 use super::assert_page_is_current;
 use super::markdown::{code, code_list, plain_text_to_markdown, table, with_full_stop};
+use crate::config::sections;
 
 const INTRODUCTION: &str = "These are the settings of `solder serve`. The first column has each \
     setting's flag, environment variable and config file key. \
@@ -52,7 +53,7 @@ pub(super) fn is_settings_group(title: &str) -> bool {
 }
 
 fn supported_settings() -> impl Iterator<Item = (&'static Key, &'static KeySpec)> {
-    KEYS.iter().filter_map(|key| match &key.handling {
+    sections().keys().into_iter().filter_map(|key| match &key.handling {
         Handling::Supported(spec) => Some((key, spec)),
         _ => None,
     })
@@ -89,7 +90,7 @@ fn help_and_default(spec: &KeySpec) -> (&str, String) {
 /// Settings that are ignored for the same reason share a row.
 fn ignored_table() -> String {
     let mut flags_by_reason = Vec::new();
-    for key in KEYS {
+    for key in sections().keys() {
         if let Handling::Ignored { because: reason, .. } = key.handling {
             flags_by_reason.push((reason, format!("--{}", key.name)));
         }
@@ -105,7 +106,7 @@ fn ignored_table() -> String {
 /// Settings with the same reason and the same accepted values share a row.
 fn rejected_table() -> String {
     let mut flags_by_rule = Vec::new();
-    for key in KEYS {
+    for key in sections().keys() {
         if let Handling::Rejected { unless, because } = key.handling {
             flags_by_rule.push(((because, unless), format!("--{}", key.name)));
         }

@@ -138,7 +138,7 @@ impl Collector<'_> {
             }
 
             if self.is_trusted(path) {
-                for (key, value) in sources.values(path)? {
+                for (key, value) in sources.values(path, self.board.settings.sections)? {
                     self.referenced.extend(references::of_setting(&key, &value));
                 }
             }

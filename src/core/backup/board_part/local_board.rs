@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use solder_base::system::Owner;
 use solder_cluster::board;
 use solder_cluster::board::record::BoardName;
-use solder_config::{Item, Settings, Sources};
+use solder_config::{Item, Sections, Settings, Sources};
 use solder_peer::TlsIdentity;
 use solder_process::systemd::Unit;
 use solder_process::systemd::config_copy::ConfigCopy;
@@ -31,21 +31,26 @@ pub struct LocalBoard {
 
 impl LocalBoard {
     /// Changes nothing. `command` is the one to repeat with sudo.
-    pub fn find(unit: &Unit, parts: Parts, command: &str) -> CliResult<LocalBoard> {
+    pub fn find(
+        unit: &Unit,
+        sections: Sections,
+        parts: Parts,
+        command: &str,
+    ) -> CliResult<LocalBoard> {
         let config_dir = unit.config_dir();
         if access(&config_dir, Access::WRITE_OK) == Err(Errno::ACCESS) {
             let message = format!("only root can do this. Run `sudo solder {command}`");
             return Err(CliError::other(message).with_code(ErrorCode::PermissionDenied));
         }
 
-        let (sources, config_error) = match unit.settings().map_err(CliError::from) {
-            Ok(_) => (unit.sources()?, None),
+        let (sources, config_error) = match unit.settings(sections).map_err(CliError::from) {
+            Ok(_) => (unit.sources(sections)?, None),
             Err(error) => match ConfigCopy::previous() {
                 Some(copy) => (copy.sources, Some(error)),
                 None => return Err(error),
             },
         };
-        let settings = sources.settings()?;
+        let settings = sources.settings(sections)?;
         let owner = unit.require_owner(&settings.data_dir)?;
         let marker = unit.unfinished_restore();
         Ok(LocalBoard { settings, parts, owner, config_error, sources, config_dir, marker })
@@ -59,7 +64,7 @@ impl LocalBoard {
     /// Whether the board uses `initial-cluster` or etcd's settings for peer TLS.
     pub(super) fn has_static_members(&self) -> bool {
         let peers = &self.settings.peers;
-        let definitions = self.sources.definitions().unwrap_or_default();
+        let definitions = self.sources.definitions(self.settings.sections).unwrap_or_default();
         peers.initial_cluster.len() > 1
             || peers.peer_tls.is_some()
             || definitions.iter().any(|found| found.item == Item::Setting("initial-cluster"))
@@ -99,7 +104,7 @@ impl LocalBoard {
             let content = join_settings::strip(self.sources.content(path).unwrap_or_default());
             part.entries.iter().any(|entry| entry.content == content)
         };
-        let definitions = self.sources.definitions().unwrap_or_default();
+        let definitions = self.sources.definitions(self.settings.sections).unwrap_or_default();
         definitions
             .iter()
             .any(|found| matches!(found.item, Item::Table(_)) && !is_saved(&found.path))

@@ -33,6 +33,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use solder_process::systemd::environment;
+use solder_process::systemd::settings::ENVIRONMENT_FILE;
 use solder_process::{CliError, CliResult, ErrorCode};
 use solder_replica::snapshot::envelope;
 
@@ -114,6 +116,7 @@ impl BoardPart {
     /// its devices' limits, or without its services.
     pub(crate) fn reject_extensions(&self, path: &Path) -> CliResult {
         let needs_extensions = self.record.has_extension_data()
+            || self.entries.iter().any(has_extension_settings)
             || self.units.iter().any(|unit| unit != units::BACKUP_TIMER);
         if !needs_extensions {
             return Ok(());
@@ -154,6 +157,16 @@ impl BoardPart {
     }
 }
 
+fn has_extension_settings(entry: &Entry) -> bool {
+    if entry.path == Path::new(ENVIRONMENT_FILE) {
+        let variables = environment::parse_file(&entry.content).unwrap_or_default();
+        return variables.keys().any(|name| solder_config::is_extension_variable(name));
+    }
+
+    let is_toml = entry.path.extension().is_some_and(|extension| extension == "toml");
+    is_toml && solder_config::has_extension_settings(&entry.content)
+}
+
 /// Opens a full backup, and skips its magic number. The snapshot's reader reports any error.
 pub(super) fn open_envelope(path: &Path) -> Option<File> {
     // Reading from a pipe would take the bytes away from that reader.
@@ -181,4 +194,46 @@ fn check_writers(path: &Path, file: &Metadata) -> CliResult {
         path.display()
     ))
     .with_code(ErrorCode::PermissionDenied))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns the part of a board with one file, after `edit` has changed its JSON.
+    fn part(path: &str, content: &str, edit: fn(&mut Value)) -> BoardPart {
+        let kind = json!({ "file": { "size_bytes": content.len() } });
+        let mut part = json!({
+            "record": { "id": "1", "name": "shed", "member": 1, "services": [], "files": {} },
+            "config_dir": "/etc/solder",
+            "entries": [{ "path": path, "user": "root", "group": "root", "mode": 0, "kind": kind }],
+            "units": [units::BACKUP_TIMER],
+            "not_saved": [],
+        });
+        edit(&mut part);
+        BoardPart::decode(format!("{part}\n{content}").as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_program_without_extensions_rejects_devices_and_services() {
+        const CONFIG: &str = "/etc/solder/solder.toml";
+        let backup = Path::new("shed.backup");
+
+        part(CONFIG, "name = 'shed'", |_| {}).reject_extensions(backup).unwrap();
+        part(ENVIRONMENT_FILE, "SOLDER_VOTERS=3", |_| {}).reject_extensions(backup).unwrap();
+
+        for part in [
+            part(CONFIG, "[devices.pump]\nline = 'GPIO17'", |_| {}),
+            part(CONFIG, "mqtt = 'mqtt://broker'", |_| {}),
+            part(ENVIRONMENT_FILE, "SOLDER_GPIO_ALL=1", |_| {}),
+            part(CONFIG, "", |part| part["record"]["services"] = json!(["web"])),
+            part(CONFIG, "", |part| part["record"]["files"] = json!({ "past/pump.on": "" })),
+            part(CONFIG, "", |part| part["units"] = json!(["solder-singleton@web.service"])),
+        ] {
+            let error = part.reject_extensions(backup).unwrap_err();
+            assert!(error.to_string().ends_with("Use `solder` instead"), "{error}");
+        }
+    }
 }

@@ -19,7 +19,7 @@ use crate::warning::Warning;
 
 pub struct PartPlan<'a> {
     pub part: &'a BoardPart,
-    pub(super) board: &'a LocalBoard,
+    pub(crate) board: &'a LocalBoard,
     pub(super) changes: Vec<FileChange<'a>>,
     pub(super) units_to_enable: Vec<String>,
     pub(crate) drains: Option<Box<dyn Drains>>,

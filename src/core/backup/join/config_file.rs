@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use solder_cluster::join::JoinUrl;
-use solder_config::{Item, Settings, Sources};
+use solder_config::{Item, Sections, Settings, Sources};
 use solder_process::systemd::Unit;
 use solder_process::systemd::config_edit::{FileEdit, require_permission};
 use solder_process::systemd::settings::ENVIRONMENT_FILE;
@@ -13,6 +13,7 @@ use solder_process::{CliError, CliResult};
 
 pub struct ConfigFiles<'a> {
     unit: &'a Unit,
+    sections: Sections,
     main_file: PathBuf,
     sources: Sources,
     /// The files that were changed in `sources`.
@@ -22,13 +23,20 @@ pub struct ConfigFiles<'a> {
 
 impl ConfigFiles<'_> {
     /// Reads the config files. Also fails if this user may not replace the main file.
-    pub fn open(unit: &Unit) -> CliResult<ConfigFiles<'_>> {
+    pub fn open(unit: &Unit, sections: Sections) -> CliResult<ConfigFiles<'_>> {
         let default_file = unit.config_dir().join("solder.toml");
         require_permission(&default_file, "join")?;
 
-        let sources = unit.sources()?;
+        let sources = unit.sources(sections)?;
         let main_file = sources.config_path().map_or(default_file, PathBuf::from);
-        Ok(ConfigFiles { unit, main_file, sources, changed: BTreeSet::new(), written: Vec::new() })
+        Ok(ConfigFiles {
+            unit,
+            sections,
+            main_file,
+            sources,
+            changed: BTreeSet::new(),
+            written: Vec::new(),
+        })
     }
 
     /// Sets `discovery` to the join URL, and `replace` to the name of the member that this board
@@ -76,17 +84,17 @@ impl ConfigFiles<'_> {
         value: &str,
         is_set: impl Fn(&Settings) -> bool,
     ) -> CliResult<Settings> {
-        let definitions = self.sources.definitions()?;
+        let definitions = self.sources.definitions(self.sections)?;
         let existing = definitions.iter().find(|definition| definition.item == Item::Setting(key));
         let path = existing.map_or(&self.main_file, |definition| &definition.path);
 
         let original = self.sources.content(path).unwrap_or_default();
-        let text = solder_config::with_setting(original, key, value)
+        let text = solder_config::with_setting(original, self.sections, key, value)
             .map_err(|error| CliError::other(format!("{}: {error}", path.display())))?;
         self.sources.set_content(path, Some(text.as_bytes()));
         self.changed.insert(path.clone());
 
-        let settings = self.sources.settings()?;
+        let settings = self.sources.settings(self.sections)?;
         if !is_set(&settings) {
             return Err(CliError::other(format!(
                 "SOLDER_{} or --{key} overrides the config file. Remove it from {ENVIRONMENT_FILE} \

@@ -104,7 +104,7 @@ pub fn choose_action(
         stage == Some(Stage::Installed) && settings.cluster.discovery.as_ref() == Some(url);
 
     let may_replace_data = true;
-    match membership::check(unit, url, Some(&record.name), may_replace_data) {
+    match membership::check(unit, settings.sections, url, Some(&record.name), may_replace_data) {
         Membership::Member(joined) if joined.replace_error.is_some() => Action::Join,
         Membership::Member(_) if is_complete => Action::Nothing,
         Membership::Member(_) => Action::Install,
@@ -132,7 +132,8 @@ impl JoinAttempt<'_> {
         unit.stop()?;
         let unit = self.installation.write_files()?;
 
-        let mut files = ConfigFiles::open(&unit)?;
+        let sections = self.installation.plan.board.settings.sections;
+        let mut files = ConfigFiles::open(&unit, sections)?;
         let name = &self.installation.plan.part.record.name;
         let settings = files.write_discovery(url, parsed, Some(name))?;
         match self.join(&unit, &settings) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use solder_base::signal::join_all;
 use solder_base::types::CallTimeouts;
 use solder_cluster::join::{Discovery, JoinUrl};
+use solder_config::Sections;
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
 use solder_process::systemd::Unit;
 use solder_process::{CliError, CliResult, ErrorCode};
@@ -45,8 +46,8 @@ fn is_rejection(error: &JoinError) -> bool {
 }
 
 /// A member that keeps its data uses only the URL's addresses, so its invitation may have expired.
-pub fn may_be_member(unit: &Unit, url: &JoinUrl) -> bool {
-    let Ok(settings) = unit.settings() else { return true };
+pub fn may_be_member(unit: &Unit, sections: Sections, url: &JoinUrl) -> bool {
+    let Ok(settings) = unit.settings(sections) else { return true };
     let keys = data_dir::keys(&settings.data_dir);
     keys.is_some_and(|keys| keys.ca_fingerprint().as_ref() == url.ca_fingerprint())
 }

@@ -9,7 +9,7 @@ use async_io::Timer;
 use solder_base::types::MemberRow;
 use solder_client::rpc::{Condition, conditions};
 use solder_cluster::join::JoinUrl;
-use solder_config::Settings;
+use solder_config::{Sections, Settings};
 use solder_process::errln;
 use solder_process::systemd::{Restart, Unit, poll};
 
@@ -29,9 +29,15 @@ pub enum Membership {
     NeedsJoin,
 }
 
-pub fn check(unit: &Unit, url: &JoinUrl, replaces: Option<&str>, is_fresh: bool) -> Membership {
+pub fn check(
+    unit: &Unit,
+    sections: Sections,
+    url: &JoinUrl,
+    replaces: Option<&str>,
+    is_fresh: bool,
+) -> Membership {
     // The join reports invalid settings, unless the new URL corrects them.
-    let Ok(settings) = unit.settings() else { return Membership::NeedsJoin };
+    let Ok(settings) = unit.settings(sections) else { return Membership::NeedsJoin };
 
     async_io::block_on(async {
         let Some(member) = LocalMember::find(unit, &settings).await else {

@@ -79,7 +79,7 @@ impl<'a> RestoreAttempt<'a> {
     ) -> CliResult<RestoredBoard<'a>> {
         self.unit.stop()?;
         if let Some(installation) = &mut self.installation {
-            self.settings = installation.write_files()?.settings()?;
+            self.settings = installation.write_files()?.settings(self.settings.sections)?;
         }
         let client = poll::client(&self.settings)?;
 

@@ -85,7 +85,7 @@ impl Printer {
 
 /// Prints a line that is not a result, such as a prompt. It goes to standard output, unless that
 /// holds JSON.
-pub(crate) fn print_notice(line: impl Display) {
+pub fn print_notice(line: impl Display) {
     if error_format::is_json() {
         errln!("{line}");
     } else {

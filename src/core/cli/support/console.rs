@@ -6,13 +6,14 @@ use solder_client::rpc::Call;
 use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
 
 use super::systemd;
+use crate::sections;
 
 /// Returns `None` if this user cannot write to the server's data directory.
 pub(crate) async fn call<C: Call>(
     client: &Client,
     request: &C,
 ) -> Option<Result<C::Response, ClientError>> {
-    let data_dir = systemd::settings::data_dir().ok()?;
+    let data_dir = systemd::settings::data_dir(sections()).ok()?;
     let authorization = Some(format!("{CONSOLE} {}", prove_console(&data_dir).ok()?));
     let client = Client::new(Options { authorization, ..client.options().clone() });
 

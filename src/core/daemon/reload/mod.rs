@@ -25,7 +25,7 @@ use futures_lite::future::or;
 use solder_base::blocking::unblock;
 use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED, RESTART_NEEDED};
-use solder_config::{Settings, Sources};
+use solder_config::{Sections, Settings, Sources};
 
 use self::error::ReloadError;
 use self::error::fallback_condition;
@@ -87,12 +87,12 @@ struct Candidate {
 
 impl Candidate {
     /// Reads and validates the files. Blocks.
-    fn read(running: &Sources) -> Result<Candidate, ReloadError> {
-        let sources = running.reread()?;
+    fn read(running: &Sources, sections: Sections) -> Result<Candidate, ReloadError> {
+        let sources = running.reread(sections)?;
         // A mistake in a setting that needs a restart would otherwise break the next boot.
-        sources.for_restart().settings()?;
+        sources.for_restart().settings(sections)?;
 
-        let settings = sources.settings().map_err(ReloadError::StartedSettingInvalid)?;
+        let settings = sources.settings(sections).map_err(ReloadError::StartedSettingInvalid)?;
         Ok(Candidate { sources, settings })
     }
 }
@@ -205,7 +205,8 @@ impl Reloader<'_> {
         }
 
         let running = self.config.sources.clone();
-        let new = unblock(move || Candidate::read(&running)).await?;
+        let sections = self.parts.settings.get().sections;
+        let new = unblock(move || Candidate::read(&running, sections)).await?;
         if self.config.fallback_reason.is_none() {
             self.status.clear(CONFIG_INVALID);
         }
@@ -290,7 +291,8 @@ impl Reloader<'_> {
         self.status.clear(RELOAD_FAILED);
 
         let mut needs_restart = self.changed_variables.clone();
-        needs_restart.extend(self.config.sources.needs_restart().into_iter().map(str::to_owned));
+        let edited = self.config.sources.needs_restart(self.parts.settings.get().sections);
+        needs_restart.extend(edited.into_iter().map(str::to_owned));
         if needs_restart.is_empty() {
             self.status.clear(RESTART_NEEDED);
         } else {

@@ -21,17 +21,9 @@ impl CurrentSettings {
         self.0.borrow().clone()
     }
 
-    /// Takes only the reloadable settings from `new`. Others can differ without an edit: for
-    /// example, the default name follows the host name.
     fn update(&self, new: Settings) {
         let mut settings = Settings::clone(&self.get());
-        settings.mistakes = new.mistakes;
-        settings.services = new.services;
-        settings.integrations = new.integrations;
-        #[cfg(feature = "gpio")]
-        {
-            settings.devices = new.devices;
-        }
+        settings.take_reloadable(new);
         self.0.replace(Rc::new(settings));
     }
 }

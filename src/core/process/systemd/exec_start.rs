@@ -5,8 +5,8 @@
 //! line without its quotes and with its variables unexpanded, so this module reconstructs it:
 //!
 //! ```text
-//!   /usr/bin/solder serve --config-file /a b.toml --data-dir=${DIR}/x --gpio-all
-//!   config-file = "/a b.toml", data-dir = "/mnt/x" (if DIR is /mnt), gpio-all = "true"
+//!   /usr/bin/solder serve --config-file /a b.toml --data-dir=${DIR}/x --no-mdns
+//!   config-file = "/a b.toml", data-dir = "/mnt/x" (if DIR is /mnt), no-mdns = "true"
 //! ```
 
 use std::collections::BTreeMap;
@@ -14,24 +14,28 @@ use std::env;
 use std::path::Path;
 
 use solder_cluster::join::JoinUrl;
-use solder_config::{Flags, Key};
+use solder_config::{Flags, Key, Sections};
 
 use super::{UNIT, systemctl};
 
 /// Returns `None` if the flags are unknown, for example because a script starts the server. The
 /// caller must have the unit's environment.
-pub fn flags() -> Option<Flags> {
+pub fn flags(sections: Sections) -> Option<Flags> {
     let property = systemctl(&["show", "--property=ExecStart", UNIT]).ok()?;
     let environment = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
 
-    flags_in(&property, &environment)
+    flags_in(&property, &environment, sections)
 }
 
 /// Like `flags`, given the unit's property and environment.
-pub(super) fn flags_in(property: &str, environment: &BTreeMap<String, String>) -> Option<Flags> {
-    let flags = parse(property, environment)?;
+pub(super) fn flags_in(
+    property: &str,
+    environment: &BTreeMap<String, String>,
+    sections: Sections,
+) -> Option<Flags> {
+    let flags = parse(property, environment, sections)?;
     Some(Flags::from_pairs(flags.into_iter().map(|(name, value)| (name, Some(value)))))
 }
 
@@ -52,6 +56,7 @@ pub fn runs_this_binary() -> bool {
 fn parse(
     property: &str,
     environment: &BTreeMap<String, String>,
+    sections: Sections,
 ) -> Option<BTreeMap<&'static str, String>> {
     let (_, rest) = property.split_once("argv[]=")?;
     let (command_line, _) = rest.split_once(" ; ignore_errors=")?;
@@ -71,14 +76,15 @@ fn parse(
             continue;
         }
 
-        let (key, inline_value) = parse_flag(word)?;
+        let (key, inline_value) = parse_flag(word, sections)?;
         // A switch needs no value. Any other flag takes the next word, whatever it looks like.
         let first_word = inline_value.or_else(|| words.next_if(|_| !key.switch));
         let mut value = Vec::from_iter(first_word);
 
         // A URL after a value is the join URL, unless it is an argument of the alert program.
         let continues_value = |word: &&str| {
-            parse_flag(word).is_none() && (key.name == "on-alert" || !JoinUrl::looks_like_url(word))
+            parse_flag(word, sections).is_none()
+                && (key.name == "on-alert" || !JoinUrl::looks_like_url(word))
         };
         while let Some(word) = words.next_if(continues_value) {
             value.push(word);
@@ -91,11 +97,11 @@ fn parse(
 }
 
 /// Parses `--name` or `--name=value`. Returns `None` unless it names one of the server's settings.
-fn parse_flag(word: &str) -> Option<(&'static Key, Option<&str>)> {
+fn parse_flag(word: &str, sections: Sections) -> Option<(&'static Key, Option<&str>)> {
     let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
     match flag.split_once('=') {
-        Some((name, value)) => Some((Key::find(name)?, Some(value))),
-        None => Some((Key::find(flag)?, None)),
+        Some((name, value)) => Some((sections.find_key(name)?, Some(value))),
+        None => Some((sections.find_key(flag)?, None)),
     }
 }
 
@@ -134,7 +140,7 @@ mod tests {
             environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let property =
             format!("ExecStart={{ path=x ; argv[]={command_line} ; ignore_errors=no ; pid=0 }}");
-        let flags = parse(&property, &environment)?;
+        let flags = parse(&property, &environment, Sections::NONE)?;
         Some(Vec::from_iter(flags.iter().map(|(name, value)| format!("{name}={value}"))).join(","))
     }
 
@@ -142,8 +148,8 @@ mod tests {
     fn finds_the_flags_of_the_server() {
         for (arguments, expected) in [
             ("serve", ""),
-            ("serve --config-file /a b.toml --gpio-all", "config-file=/a b.toml,gpio-all=true"),
-            ("-name=a --name b --gpio-all no", "gpio-all=no,name=b"),
+            ("serve --config-file /a b.toml --no-mdns", "config-file=/a b.toml,no-mdns=true"),
+            ("-name=a --name b --no-mdns no", "name=b,no-mdns=no"),
             ("serve $OPTIONS $UNSET --data-dir=${DIR}/x", "data-dir=/mnt/x,name=the hall"),
             ("serve --name a https://b/join/c", "discovery=https://b/join/c,name=a"),
             ("serve --on-alert /bin/curl -s https://b/c", "on-alert=/bin/curl -s https://b/c"),

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use solder_base::system::Owner;
 use solder_cluster::board::is_in_use;
-use solder_config::{ConfigError, Flags, HostInfo, Settings, Sources};
+use solder_config::{ConfigError, Flags, HostInfo, Sections, Settings, Sources};
 
 use super::config_copy::ConfigCopy;
 use super::environment::{self, Variables};
@@ -36,31 +36,34 @@ pub enum SettingsError {
 
 /// Returns the flags and the environment to resolve settings with. They are the service's if there
 /// is a service, unless flags or variables describe another server that is started by hand.
-pub fn config_context(flags: Flags) -> Result<(Flags, HostInfo), SettingsError> {
-    let current = HostInfo::detect()?;
+pub fn config_context(
+    flags: Flags,
+    sections: Sections,
+) -> Result<(Flags, HostInfo), SettingsError> {
+    let current = HostInfo::detect(sections)?;
     match Unit::find() {
         Some(unit) if !solder_config::has_explicit_settings(&flags, &current) => {
-            unit.config_context()
+            unit.config_context(sections)
         }
         _ => Ok((flags, current)),
     }
 }
 
 /// The data directory of this board's server.
-pub fn data_dir() -> Result<PathBuf, SettingsError> {
+pub fn data_dir(sections: Sections) -> Result<PathBuf, SettingsError> {
     let flags = Flags::default();
 
     // The config file may have been edited since the service started. So prefer the copy that was
     // saved at that start, if a server still has its data directory locked.
-    if !solder_config::has_explicit_settings(&flags, &HostInfo::detect()?)
+    if !solder_config::has_explicit_settings(&flags, &HostInfo::detect(sections)?)
         && let Some(copy) = ConfigCopy::current()
-        && let Ok(running) = copy.sources.program_settings()
+        && let Ok(running) = copy.sources.program_settings(sections)
         && is_in_use(&running.data_dir)
     {
         return Ok(running.data_dir);
     }
 
-    let (flags, host) = config_context(flags)?;
+    let (flags, host) = config_context(flags, sections)?;
     Ok(solder_config::resolve(&flags, &host)?.data_dir)
 }
 
@@ -75,22 +78,22 @@ impl Unit {
     }
 
     /// Loads the service's settings.
-    pub fn settings(&self) -> Result<Settings, SettingsError> {
-        let (flags, host) = self.config_context()?;
+    pub fn settings(&self, sections: Sections) -> Result<Settings, SettingsError> {
+        let (flags, host) = self.config_context(sections)?;
         Ok(solder_config::resolve(&flags, &host)?)
     }
 
     /// Reads the config files with the service's flags and environment.
-    pub fn sources(&self) -> Result<Sources, SettingsError> {
-        let (flags, host) = self.config_context()?;
+    pub fn sources(&self, sections: Sections) -> Result<Sources, SettingsError> {
+        let (flags, host) = self.config_context(sections)?;
         Ok(Sources::read(&flags, &host, None)?)
     }
 
     /// The flags and the environment that the service would start with.
-    pub fn config_context(&self) -> Result<(Flags, HostInfo), SettingsError> {
+    pub fn config_context(&self, sections: Sections) -> Result<(Flags, HostInfo), SettingsError> {
         let environment = self.environment()?;
-        let flags = exec_start::flags_in(self.property("ExecStart"), &environment);
-        let host = HostInfo { environment, current_dir: "/".into(), ..HostInfo::detect()? };
+        let flags = exec_start::flags_in(self.property("ExecStart"), &environment, sections);
+        let host = HostInfo { environment, current_dir: "/".into(), ..HostInfo::detect(sections)? };
         Ok((flags.unwrap_or_default(), host))
     }
 

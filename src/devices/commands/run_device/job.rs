@@ -1,10 +1,13 @@
 //! Finds the program that a name such as `blinds`, `service/web` or `alert/send` stands for.
 
+use solder_cli::sections;
 use solder_config::ProgramSettings;
 use solder_device_logic::parse_level;
 use solder_device_runtime::{HardwareKind, SensorSource};
 use solder_process::{CliError, CliResult, ErrorCode};
 use solder_programs::{Program, ProgramError, alert};
+
+use crate::settings::HasDevices as _;
 
 /// The prefix that distinguishes a service from a device of the same name.
 const SERVICE_PREFIX: &str = "service/";
@@ -80,8 +83,7 @@ fn alert_job(settings: &ProgramSettings, json: Option<&str>) -> CliResult<Job> {
 }
 
 fn health_check_job(settings: &ProgramSettings, name: &str) -> CliResult<Job> {
-    let service = settings.services.services.get(name);
-    match service.and_then(|service| service.program()) {
+    match sections().health_check(settings, name) {
         Some(program) => Ok(Job { program: program.clone(), input: Input::HealthCheck }),
         None => Err(CliError::other(format!(
             "this board's config file has no service {name:?} with a check-command"
@@ -92,7 +94,7 @@ fn health_check_job(settings: &ProgramSettings, name: &str) -> CliResult<Job> {
 
 /// Sets an output to the level in `argument`, or reads a sensor.
 fn device_job(settings: &ProgramSettings, name: &str, argument: Option<&str>) -> CliResult<Job> {
-    let devices = settings.devices.as_ref().map(|settings| &settings.devices);
+    let devices = settings.devices().map(|settings| &settings.devices);
     let device = devices.and_then(|devices| devices.get(name));
     let device = device.ok_or_else(|| {
         CliError::other(format!("this board's config file has no device {name:?}"))

@@ -11,7 +11,7 @@ mod unit;
 use clap::Args;
 use rustix::process::geteuid;
 use serde::Serialize;
-use solder_cli::{Format, Output, Printer, Report};
+use solder_cli::{Format, Output, Printer, Report, sections};
 use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
 use solder_process::systemd::Unit;
 use solder_process::{CliError, CliResult, ErrorCode};
@@ -80,7 +80,7 @@ fn service_settings(flags: &Flags) -> CliResult<Option<ProgramSettings>> {
     }
 
     let service = server_settings::edited_sources();
-    let host = HostInfo::detect()?;
+    let host = HostInfo::detect(sections())?;
     if solder_config::has_explicit_settings(flags, &host) {
         let selected = Sources::read(flags, &host, None)?;
         if !service.as_ref().is_ok_and(|service| service.has_same_files(&selected)) {
@@ -88,11 +88,11 @@ fn service_settings(flags: &Flags) -> CliResult<Option<ProgramSettings>> {
         }
     }
 
-    Ok(Some(service?.program_settings()?))
+    Ok(Some(service?.program_settings(sections())?))
 }
 
 fn run_like_service(args: &RunDeviceArgs, settings: &ProgramSettings) -> CliResult<String> {
-    let Some(socket) = settings.services.command_socket.clone().filter(|path| path.exists()) else {
+    let Some(socket) = settings.command_socket.clone().filter(|path| path.exists()) else {
         return run_directly(args, settings);
     };
     let job = Job::find(settings, &args.device, args.level.as_deref())?;

@@ -21,6 +21,7 @@ use rustix::io::retry_on_intr;
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{Shutdown, shutdown};
 use rustix::process::{WaitOptions, wait};
+use solder_cli::sections;
 use solder_config::ProgramSettings;
 use solder_process::systemd::config_copy::ConfigCopy;
 use solder_process::{CliError, CliResult};
@@ -100,7 +101,7 @@ fn test_settings() -> CliResult<ProgramSettings> {
     if !socket_peercred(io::stdin()).is_ok_and(|peer| peer.uid.is_root()) {
         return Err(CliError::other("only root can test a program. Use `sudo solder run-device`"));
     }
-    Ok(server_settings::edited_sources()?.program_settings()?)
+    Ok(server_settings::edited_sources()?.program_settings(sections())?)
 }
 
 /// The settings of the server that is connected to standard input.
@@ -118,7 +119,7 @@ fn callers_settings(args: &RunDeviceArgs) -> CliResult<ProgramSettings> {
 /// socket.
 fn is_called_by_service(copy: &ConfigCopy) -> bool {
     let socket =
-        copy.sources.program_settings().ok().and_then(|settings| settings.services.command_socket);
+        copy.sources.program_settings(sections()).ok().and_then(|settings| settings.command_socket);
     let socket = socket.and_then(|path| path.canonicalize().ok());
     socket.is_some() && socket == stdin_socket_path()
 }

@@ -9,8 +9,9 @@ use solder_base::logging::hide_secrets;
 use solder_config::{Dialect, Flags, Settings};
 use toml::de::DeTable;
 
+use super::flags::ServerFlags;
 use crate::support::systemd;
-use crate::{CliResult, Format, Output, Printer, Report};
+use crate::{CliResult, Format, Output, Printer, Report, sections};
 
 #[derive(Args)]
 pub(crate) struct CheckConfigArgs {
@@ -22,7 +23,7 @@ pub(crate) struct CheckConfigArgs {
     #[arg(long, hide = true)]
     as_service: bool,
     #[command(flatten)]
-    flags: Flags,
+    flags: ServerFlags,
 }
 
 #[derive(Serialize)]
@@ -81,16 +82,16 @@ pub(crate) fn run(
     dialect: Dialect,
     printer: Printer,
 ) -> CliResult {
-    let mut flags = flags.with_dialect(dialect);
+    let mut flags = flags.0.with_dialect(dialect);
     if let Some(file) = file {
         flags.set_config_file(file);
     }
 
     let (flags, context) = if as_service {
-        let (_, context) = systemd::Unit::find().unwrap_or_default().config_context()?;
+        let (_, context) = systemd::Unit::find().unwrap_or_default().config_context(sections())?;
         (flags, context)
     } else {
-        systemd::settings::config_context(flags)?
+        systemd::settings::config_context(flags, sections())?
     };
     let (settings, text) = solder_config::check_with_settings(&flags, &context)?;
 
@@ -99,7 +100,7 @@ pub(crate) fn run(
         valid: true,
         effective: EffectiveConfig(text),
         warnings: settings.warnings.iter().map(printable).collect(),
-        hardware_warnings: hardware_warnings(&settings).iter().map(printable).collect(),
+        hardware_warnings: settings.hardware_warnings().iter().map(printable).collect(),
     };
 
     // Nobody may read the settings if they are redirected.
@@ -121,24 +122,11 @@ pub fn print_new_warnings(old: Option<&Settings>, new: &Settings) {
 
 /// Warns of hardware and programs that the service's config files name, but that do not exist.
 pub(super) fn warn_of_missing_hardware() -> CliResult {
-    let (flags, context) = systemd::settings::config_context(Flags::default())?;
+    let (flags, context) = systemd::settings::config_context(Flags::default(), sections())?;
     let (settings, _) = solder_config::check_with_settings(&flags, &context)?;
 
-    for warning in hardware_warnings(&settings) {
+    for warning in settings.hardware_warnings() {
         errln!("Warning: {}", hide_secrets(&warning));
     }
     Ok(())
-}
-
-/// Lists the hardware that the devices need but this machine lacks. This is no error: the server
-/// starts anyway, and the config may be meant for another machine.
-#[cfg(feature = "gpio")]
-fn hardware_warnings(settings: &Settings) -> Vec<String> {
-    let problems = settings.devices.iter().flat_map(solder_device_runtime::check_hardware);
-    problems.map(|problem| problem.to_string()).collect()
-}
-
-#[cfg(not(feature = "gpio"))]
-fn hardware_warnings(_: &Settings) -> Vec<String> {
-    Vec::new()
 }

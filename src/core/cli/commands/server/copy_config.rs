@@ -16,7 +16,7 @@ use super::start_config;
 use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
 use crate::support::systemd::service_user::ServiceUser;
 use crate::support::systemd::{Unit, next_start};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, sections};
 
 #[derive(Args)]
 pub(crate) struct CopyConfigArgs {
@@ -62,7 +62,8 @@ pub(crate) fn run(args: &CopyConfigArgs, printer: Printer) -> CliResult {
 
     let previous = ConfigCopy::previous();
     let selected = start_config::select(&ServiceUser::of(unit.as_ref()), previous.as_ref());
-    let settings = selected.as_ref().and_then(|copy| copy.sources.program_settings().ok());
+    let settings =
+        selected.as_ref().and_then(|copy| copy.sources.program_settings(sections()).ok());
 
     // Outputs may still be on after a power cut. Only the previous copy is known to describe them.
     if let Some(previous) = &previous {
@@ -89,22 +90,20 @@ fn retire_previous(
     new: Option<&ProgramSettings>,
     activate: impl Fn(&ConfigCopy) -> CliResult,
 ) -> CliResult {
-    let Ok(old) = previous.sources.program_settings() else { return activate(previous) };
+    let Ok(old) = previous.sources.program_settings(sections()) else { return activate(previous) };
 
     // A reload was interrupted, so the outputs of its configuration may be on, too.
     if let Some(next) = &previous.next
-        && let Ok(reloaded) = next.program_settings()
+        && let Ok(reloaded) = next.program_settings(sections())
     {
-        #[cfg(feature = "gpio")]
-        let reloaded = without_shared_devices(reloaded, &old);
-
         activate(&ConfigCopy::new(next.clone(), previous.is_complete))?;
-        retire_outputs(reloaded, new.unwrap_or(&old));
+        // The programs of outputs that both configurations share must not run twice.
+        retire_outputs(&reloaded, new.unwrap_or(&old), Some(&old));
     }
 
     activate(previous)?;
     if let Some(new) = new {
-        retire_outputs(old, new);
+        retire_outputs(&old, new, None);
     }
     Ok(())
 }
@@ -116,7 +115,7 @@ fn check() -> CliResult {
              Correct the error, then run `sudo solder reload`"
         ))
         .with_code(ErrorCode::Unhealthy)),
-        Some(copy) if !copy.sources.is_up_to_date() => Err(CliError::other(
+        Some(copy) if !copy.sources.is_up_to_date(sections()) => Err(CliError::other(
             "the config file has changed. To apply it, run `sudo solder reload`",
         )
         .with_code(ErrorCode::Unhealthy)),
@@ -151,7 +150,7 @@ impl Report for DropInReport {
 }
 
 fn list_drop_ins(printer: Printer) -> CliResult {
-    for drop_in in next_start::sources()?.drop_ins()? {
+    for drop_in in next_start::sources(sections())?.drop_ins(sections())? {
         printer.print(&DropInReport {
             file: drop_in.path.display().to_string(),
             devices: drop_in.devices.iter().map(ToString::to_string).collect(),
@@ -161,52 +160,8 @@ fn list_drop_ins(printer: Printer) -> CliResult {
     Ok(())
 }
 
-/// Returns the settings of `next`, without the devices that `previous` defines in the same way.
-/// Their programs would otherwise run twice.
-#[cfg(feature = "gpio")]
-fn without_shared_devices(
-    mut next: ProgramSettings,
-    previous: &ProgramSettings,
-) -> ProgramSettings {
-    if let Some((next, previous)) = next.devices.as_mut().zip(previous.devices.as_ref()) {
-        next.devices.retain(|name, device| previous.devices.get(name) != Some(device));
-    }
-    next
-}
-
-/// Drives the outputs that `new` removes or redefines to their safe level, if they may still be on.
-#[cfg(feature = "gpio")]
-fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
-    use solder_daemon::abandoned_outputs;
-    use solder_device_runtime::Marker;
-
-    // The socket leads to the systemd unit that runs device programs. Without it, they would be
-    // children of this process, and run as root.
-    let Some(devices) = old.devices.filter(|devices| devices.command_socket.is_some()) else {
-        return;
-    };
-
-    let results =
-        solder_device_runtime::retire_programs(&devices, new.devices.as_ref(), &old.data_dir);
-    for (name, result) in results {
-        // The server takes over a redefined output, and reports its failures.
-        let successor = new.devices.as_ref().and_then(|new| new.devices.get(&name));
-        if result.is_err()
-            && successor.is_none()
-            && let Err(error) = abandoned_outputs::record(&name)
-                .and_then(|()| Marker::left_on(&old.data_dir, &name).set(false))
-        {
-            errln!("Warning: cannot move {name} to {}: {error}", abandoned_outputs::FILE);
-        }
-
-        match result {
-            Ok(level) => crate::print_notice(format_args!("{name} is {level}")),
-            Err(error) => {
-                errln!("Warning: {name} was removed or redefined, and may still be on: {error}")
-            }
-        }
+fn retire_outputs(old: &ProgramSettings, new: &ProgramSettings, skipped: Option<&ProgramSettings>) {
+    for extension in Program::running().commands {
+        extension.retire_outputs(old, new, skipped);
     }
 }
-
-#[cfg(not(feature = "gpio"))]
-fn retire_outputs(_: ProgramSettings, _: &ProgramSettings) {}

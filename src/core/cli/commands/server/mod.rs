@@ -5,10 +5,9 @@ pub(crate) mod check_config;
 pub(crate) mod check_downgrade;
 pub(crate) mod copy_config;
 pub mod crash;
+pub(crate) mod flags;
 pub(crate) mod purge_warning;
 pub(crate) mod reload;
-#[cfg(feature = "gpio")]
-pub mod running_config;
 pub(crate) mod serve;
 mod start_config;
 pub(crate) mod upgrade_lock;

@@ -6,10 +6,10 @@ use solder_cluster::startup::Departure;
 
 use super::check_downgrade::service_data_dir;
 use crate::support::systemd::next_start;
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, sections};
 
 pub(crate) fn run() -> CliResult {
-    let data_dir = service_data_dir(&next_start::sources()?);
+    let data_dir = service_data_dir(&next_start::sources(sections())?);
     let _owner = act_as_owner(&data_dir).map_err(|error| CliError::file(&data_dir, &error))?;
 
     if let Some(departure) = Departure::read(&data_dir) {

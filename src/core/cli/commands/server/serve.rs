@@ -9,7 +9,7 @@ use solder_daemon::reload::Hooks;
 use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
 use crate::support::systemd::exec_start;
-use crate::{CliError, CliResult, ErrorCode};
+use crate::{CliError, CliResult, ErrorCode, Program, sections};
 
 pub(crate) fn run(flags: &solder_config::Flags) -> CliResult {
     solder_daemon::signals::remember_hangups();
@@ -23,7 +23,7 @@ pub(crate) fn run(flags: &solder_config::Flags) -> CliResult {
     let copy = config_copy::own_invocation().and_then(|_| ConfigCopy::current());
     let served = prepare(flags, copy.as_ref()).and_then(|(settings, sources)| {
         let fallback_reason = copy.and_then(|copy| copy.fallback_reason);
-        let components = crate::Program::running().components;
+        let components = Program::running().components;
         Ok(solder_daemon::serve(settings, sources, fallback_reason, reload_hooks(), components)?)
     });
     if let Err(error) = &served {
@@ -41,9 +41,9 @@ fn prepare(
 ) -> CliResult<(Settings, Sources)> {
     let sources = match copy {
         Some(copy) if copy.fallback_reason.is_some() => copy.sources.clone(),
-        _ => Sources::read(flags, &HostInfo::detect()?, None)?,
+        _ => Sources::read(flags, &HostInfo::detect(sections())?, None)?,
     };
-    let settings = sources.settings()?;
+    let settings = sources.settings(sections())?;
     reject_second_store(flags, &settings)?;
 
     if let Some(copy) = copy
@@ -56,31 +56,17 @@ fn prepare(
     }
 
     crash::install_handler();
-    #[cfg(feature = "gpio")]
-    if settings.devices.is_some()
-        && let Err(error) = arm_fail_safe(&sources)
-    {
-        errln!(
-            "Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a \
-             crash."
-        );
+    for extension in Program::running().commands {
+        extension.before_serving(&settings, &sources);
     }
     Ok((settings, sources))
-}
-
-/// Makes `fail-safe` use these sources, both in the crash handler and after a kill.
-#[cfg(feature = "gpio")]
-fn arm_fail_safe(sources: &Sources) -> std::io::Result<()> {
-    crash::fail_safe::arm(sources)?;
-    super::running_config::save(sources);
-    Ok(())
 }
 
 /// An empty store at the service's address would look as if the board had lost its data. Another
 /// binary, such as a developer's build, is not meant to be the service.
 fn reject_second_store(flags: &solder_config::Flags, settings: &Settings) -> CliResult {
     if board::has_data(&settings.data_dir)
-        || solder_config::is_separate_server(flags, &HostInfo::detect()?)
+        || solder_config::is_separate_server(flags, &HostInfo::detect(sections())?)
         || config_copy::own_invocation().is_some()
         || !exec_start::runs_this_binary()
     {
@@ -100,9 +86,9 @@ fn reload_hooks() -> Hooks {
     Hooks {
         is_service: config_copy::own_invocation().is_some(),
         root_copy: || ConfigCopy::current().map(|copy| copy.sources),
-        #[cfg(feature = "gpio")]
-        arm: arm_fail_safe,
-        #[cfg(not(feature = "gpio"))]
-        arm: |_| Ok(()),
+        arm: |sources| {
+            let mut extensions = Program::running().commands.iter();
+            extensions.try_for_each(|extension| extension.arm_fail_safe(sources))
+        },
     }
 }

@@ -10,6 +10,7 @@ use solder_cluster::board;
 use solder_config::{HostInfo, Settings, Sources};
 
 use crate::CliResult;
+use crate::sections;
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::exec_start;
 use crate::support::systemd::service_user::ServiceUser;
@@ -18,7 +19,7 @@ use crate::support::systemd::service_user::ServiceUser;
 /// configuration is known, the result may be invalid too. The server then reports the error.
 pub(super) fn select(user: &ServiceUser, previous: Option<&ConfigCopy>) -> Option<ConfigCopy> {
     // The server's flags come from the unit's `ExecStart`. They are unknown if a script starts it.
-    let flags = exec_start::flags();
+    let flags = exec_start::flags(sections());
     let is_complete = flags.is_some();
 
     user.run(|| {
@@ -36,12 +37,12 @@ pub(super) fn select(user: &ServiceUser, previous: Option<&ConfigCopy>) -> Optio
 /// Returns why a start would reject the configuration now. The caller must have the unit's
 /// environment.
 pub(super) fn current_error(user: &ServiceUser) -> Option<String> {
-    let flags = exec_start::flags()?;
+    let flags = exec_start::flags(sections())?;
     user.run(|| find_error(&read(&flags)))
 }
 
 fn read(flags: &solder_config::Flags) -> CliResult<Sources> {
-    Ok(Sources::read(flags, &HostInfo::detect()?, None)?)
+    Ok(Sources::read(flags, &HostInfo::detect(sections())?, None)?)
 }
 
 fn find_error(sources: &CliResult<Sources>) -> Option<String> {
@@ -53,7 +54,7 @@ fn find_error(sources: &CliResult<Sources>) -> Option<String> {
 }
 
 fn validate(sources: &Sources) -> CliResult<Settings> {
-    let settings = sources.settings()?;
+    let settings = sources.settings(sections())?;
     solder_daemon::check_provided_files(&settings)?;
     Ok(settings)
 }

@@ -14,6 +14,7 @@ use crate::definitions::hazards::{self, is_safety_setting};
 use crate::definitions::line_check::check_line;
 use crate::definitions::local_server::LocalServer;
 use crate::definitions::{leftovers, meaning, reject_mistakes};
+use crate::settings::HasDevices as _;
 use crate::suggestions::quote;
 
 #[derive(Args)]
@@ -46,9 +47,9 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     let new = files.staged_settings(&file)?;
     reject_mistakes(&file.name, &flags, old.as_ref(), &new)?;
     let server = LocalServer::find(session, &files.unit, &new, board).await?;
-    let devices = new.devices.as_ref().ok_or_else(|| DefineError::GpioOff.coded())?;
+    let devices = new.devices().ok_or_else(|| DefineError::GpioOff.coded())?;
 
-    let old_device = old.as_ref().and_then(|old| old.devices.as_ref()?.devices.get(&file.name));
+    let old_device = old.as_ref().and_then(|old| old.devices()?.devices.get(&file.name));
     let changed = old_device.is_none() || old_device != devices.devices.get(&file.name);
     if !changed {
         // An earlier command may have been interrupted before its reload.

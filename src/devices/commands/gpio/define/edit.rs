@@ -3,8 +3,8 @@
 use clap::Args;
 use serde::Serialize;
 use solder_base::input;
-use solder_cli::{Format, Output, Report, Session, print_new_warnings, prompt};
-use solder_config::{Settings, with_device_setting};
+use solder_cli::{Format, Output, Report, Session, print_new_warnings, prompt, sections};
+use solder_config::Settings;
 use solder_device_logic::{DeviceName, Level};
 use solder_device_runtime::{DeviceChanges, DeviceConfig, DeviceSettings};
 use solder_process::CliResult;
@@ -18,6 +18,8 @@ use crate::definitions::files::{DeviceFile, ServiceFiles};
 use crate::definitions::line_check::check_line;
 use crate::definitions::local_server::LocalServer;
 use crate::definitions::{hazards, meaning, reject_mistakes};
+use crate::settings::HasDevices as _;
+use crate::settings::edit::with_device_setting;
 
 #[derive(Args)]
 pub(crate) struct EditArgs {
@@ -155,12 +157,16 @@ impl DeviceEdit {
         }
 
         let DeviceFile { name, path } = &self.file;
-        let text = with_device_setting(self.files.content(&self.file), name, key, value).map_err(
-            |error| {
-                let line = error.line().unwrap_or(1);
-                DefineError::SettingNotEditable { key: key.to_owned(), path: path.clone(), line }
-            },
-        )?;
+        let text =
+            with_device_setting(self.files.content(&self.file), sections(), name, key, value)
+                .map_err(|error| {
+                    let line = error.line().unwrap_or(1);
+                    DefineError::SettingNotEditable {
+                        key: key.to_owned(),
+                        path: path.clone(),
+                        line,
+                    }
+                })?;
         self.files.stage(&self.file, Some(&text));
 
         let setting = key.to_owned();
@@ -225,7 +231,7 @@ impl DeviceEdit {
         new: &DeviceSettings,
         server: &LocalServer,
     ) -> Option<(Level, Level)> {
-        let old = self.old.as_ref()?.devices.as_ref()?;
+        let old = self.old.as_ref()?.devices()?;
         let output = self.old_device().filter(|device| device.is_output())?;
         let redefined = DeviceChanges::between(&old.devices, &new.devices).changed;
         if !self.files.unit.is_running || !redefined.contains(&self.file.name) {
@@ -239,7 +245,7 @@ impl DeviceEdit {
     }
 
     fn old_device(&self) -> Option<&DeviceConfig> {
-        self.old.as_ref()?.devices.as_ref()?.devices.get(&self.file.name)
+        self.old.as_ref()?.devices()?.devices.get(&self.file.name)
     }
 
     fn device_in<'a>(
@@ -247,7 +253,7 @@ impl DeviceEdit {
         settings: &'a Settings,
     ) -> CliResult<(&'a DeviceSettings, &'a DeviceConfig)> {
         let name = &self.file.name;
-        let devices = settings.devices.as_ref().ok_or_else(|| DefineError::GpioOff.coded())?;
+        let devices = settings.devices().ok_or_else(|| DefineError::GpioOff.coded())?;
         match devices.devices.get(name) {
             Some(device) => Ok((devices, device)),
             None => Err(DefineError::NotDefined { name: name.clone() }.coded()),

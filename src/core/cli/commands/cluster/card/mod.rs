@@ -27,7 +27,7 @@ use solder_cluster::join::JoinUrl;
 use solder_config::{Flags, HostInfo, Settings, Sources};
 
 use crate::output::print::time_left;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, sections};
 
 const CONFIG: &str = "solder.toml";
 
@@ -137,7 +137,9 @@ fn reusable_invitation<'a>(
 ) -> Option<&'a InviteStatus> {
     let table: toml::Table = previous.parse().ok()?;
     let url = table.get("discovery")?.as_str()?;
-    if solder_config::with_setting(config.as_bytes(), "discovery", url).ok()? != previous {
+    if solder_config::with_setting(config.as_bytes(), sections(), "discovery", url).ok()?
+        != previous
+    {
         return None;
     }
 
@@ -170,7 +172,7 @@ async fn revoke_overwritten(
 
 /// Writes the config file with the invite URL, and the hooks that install the package.
 fn write_invitation(card: &Path, config: &str, url: &str, hooks: &[(&str, String)]) -> CliResult {
-    let config = solder_config::with_setting(config.as_bytes(), "discovery", url)?;
+    let config = solder_config::with_setting(config.as_bytes(), sections(), "discovery", url)?;
     write(card, CONFIG, config.as_bytes())?;
 
     // The hooks come last. A board that installed the package without a config file would start its
@@ -213,23 +215,23 @@ fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)>
     ]);
 
     // This machine's SOLDER_... variables do not apply to the board.
-    let host = HostInfo { environment: Default::default(), ..HostInfo::detect()? };
+    let host = HostInfo { environment: Default::default(), ..HostInfo::detect(sections())? };
     let mut sources = Sources::read(&flags, &host, None)?;
-    for drop_in in sources.drop_ins()? {
+    for drop_in in sources.drop_ins(sections())? {
         errln!(
             "Warning: the board will not get {}. Copy it to /etc/solder/conf.d there",
             drop_in.path.display()
         );
         sources.set_content(&drop_in.path, None);
     }
-    let settings = sources.settings()?;
+    let settings = sources.settings(sections())?;
 
     let original = match path {
         Some(path) => read_settings_file(path).map_err(|error| CliError::file(path, &error))?,
         None => Vec::new(),
     };
-    let text = solder_config::with_setting(&original, "name", &settings.name)?;
-    let text = solder_config::with_setting(text.as_bytes(), "discovery", &placeholder)?;
+    let text = solder_config::with_setting(&original, sections(), "name", &settings.name)?;
+    let text = solder_config::with_setting(text.as_bytes(), sections(), "discovery", &placeholder)?;
     Ok((text, settings))
 }
 

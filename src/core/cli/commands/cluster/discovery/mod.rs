@@ -5,7 +5,7 @@ mod new;
 
 use clap::{Args, Subcommand};
 
-use crate::{CliError, CliResult, GlobalArgs, Session};
+use crate::{CliError, CliResult, GlobalArgs, Session, sections};
 
 #[derive(Subcommand)]
 pub(crate) enum DiscoveryCommand {
@@ -83,6 +83,6 @@ fn serve(args: DiscoveryServeArgs) -> CliResult {
         ("log-level", args.log_level),
         ("log-format", args.log_format),
     ]);
-    let settings = solder_config::load(&flags)?;
+    let settings = solder_config::load(&flags, sections())?;
     Ok(solder_daemon::serve_discovery(settings, crate::Program::running().components)?)
 }

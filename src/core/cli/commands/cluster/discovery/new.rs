@@ -2,6 +2,7 @@
 
 use clap::Args;
 use serde::Serialize;
+use solder_base::secret::random_secret;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
 use solder_cluster::board;
@@ -53,7 +54,7 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     }
 
     let DiscoveryUrl { host, token } = url;
-    let secret = hex(board::random_secret());
+    let secret = hex(random_secret());
     let url = format!("http://{host}/{token}#{secret}");
     session.printer().print_change(&DiscoveryReport { url, size: args.size }, true)?;
     if let Some(warning) = warning {

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use serde::Serialize;
 use solder_backup::board_part::{Installation, LocalBoard, PartPlan, PartReport};
-use solder_backup::data_dir::Replacement;
 use solder_backup::file::Backup;
 use solder_backup::join::from_backup::{
     Action, JoinAttempt, choose_action, is_other_cluster, read_part,
@@ -18,7 +17,7 @@ use crate::commands::cluster::restore::board_report;
 use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::prompt;
 use crate::support::systemd::Unit;
-use crate::{CliResult, Format, Output, Printer, Program, Report};
+use crate::{CliResult, Format, Output, Printer, Program, Report, sections};
 
 #[derive(Serialize)]
 struct BackupJoinReport {
@@ -44,7 +43,12 @@ impl Report for BackupJoinReport {
 pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) -> CliResult {
     reject_stdin(file)?;
     let parts = Program::running().backup_parts;
-    let board = LocalBoard::find(unit, parts, &format!("join --from-backup '{}'", file.display()))?;
+    let board = LocalBoard::find(
+        unit,
+        sections(),
+        parts,
+        &format!("join --from-backup '{}'", file.display()),
+    )?;
     let skip_hash_check = false;
     let backup = Backup::read(file, skip_hash_check, parts)?;
     let part = read_part(file, &board, args.fresh)?;
@@ -89,7 +93,8 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
 
     let board = installation.finish(&settings.data_dir);
     board_report::warn(&board.warnings);
-    let old_data = replacement.and_then(Replacement::commit).map(|old| old.display().to_string());
+    let old_data =
+        replacement.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
     if let Some(old) = &old_data {
         errln!("This board's old data is in {old}. Delete it when you no longer need it");
     }

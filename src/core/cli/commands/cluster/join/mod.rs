@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
-use solder_backup::data_dir::Replacement;
 use solder_backup::join::{
     ConfigFiles, JoinError, Joined, Membership, explain_failure, invitation, issuing_ca, join,
     membership, roll_back,
@@ -15,7 +14,9 @@ use solder_cluster::join::{Discovery, JoinUrl};
 
 use crate::support::prompt;
 use crate::support::systemd::Unit;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, Status};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, Status, sections,
+};
 
 const ADMITTED_ADVICE: &str = "The cluster has admitted this board. To finish the join, fix the \
     problem and run `sudo systemctl restart solder`\n\
@@ -83,12 +84,12 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
     }
 
     let url_arg = args.url.or(args.discovery);
-    let mut files = ConfigFiles::open(&unit)?;
+    let mut files = ConfigFiles::open(&unit, sections())?;
 
     let (url, parsed) = read_url(url_arg)?;
 
     let mut is_fresh = args.fresh;
-    match membership::check(&unit, &parsed, replaces.as_deref(), is_fresh) {
+    match membership::check(&unit, sections(), &parsed, replaces.as_deref(), is_fresh) {
         Membership::Member(joined) => return print_result(joined, None, false, printer),
         Membership::OtherCluster if !is_fresh => {
             confirm_fresh(JoinError::other_cluster())
@@ -98,7 +99,7 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
         Membership::OtherCluster | Membership::NeedsJoin => {}
     }
 
-    if is_fresh || !invitation::may_be_member(&unit, &parsed) {
+    if is_fresh || !invitation::may_be_member(&unit, sections(), &parsed) {
         invitation::check(&parsed)?;
     }
 
@@ -116,14 +117,14 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
         Ok(joined) => {
             // `commit` deletes the backup, and returns `None`, if no client ever used that data.
             let old_data =
-                backup.and_then(Replacement::commit).map(|old| old.display().to_string());
+                backup.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
             print_result(joined, old_data, true, printer)
         }
         // A rollback would discard the board's new identity, and leave its member in the cluster.
         Err(JoinError::Failed(error))
             if issuing_ca(&settings).is_some_and(|ca| backup.is_some() || Some(ca) != old_ca) =>
         {
-            if let Some(old) = backup.and_then(Replacement::commit) {
+            if let Some(old) = backup.and_then(|old| old.commit(sections())) {
                 errln!("This board's old data is in {}", old.display());
             }
             Err(error.map_message(|reason| format!("{reason}\n{ADMITTED_ADVICE}")))

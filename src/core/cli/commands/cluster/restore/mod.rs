@@ -10,7 +10,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan};
-use solder_backup::data_dir::Replacement;
 use solder_backup::file::Backup;
 use solder_backup::restore::{RestoreAttempt, RestoreSummary, RestoredBoard};
 use solder_backup::service::{require_root, roll_back};
@@ -20,7 +19,9 @@ use solder_cluster::remedy::Remedy;
 
 use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child, sections,
+};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -76,7 +77,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     };
     let command = format!("restore '{}'", file.display());
     let parts = Program::running().backup_parts;
-    let board = LocalBoard::find(&unit, parts, &command)?;
+    let board = LocalBoard::find(&unit, sections(), parts, &command)?;
     let settings = &board.settings;
     if !args.dry_run {
         require_root(&unit, &settings.data_dir, &command)?;
@@ -91,7 +92,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     let part = part.filter(|part| !args.data_only && takes_part(&board, part));
     if part.is_none() {
         unit.check_no_unfinished_restore()?;
-        unit.settings()?;
+        unit.settings(sections())?;
     }
 
     let running = RunningCluster::find(settings, &backup, saved_ca.as_ref())?;
@@ -220,7 +221,7 @@ fn run_or_roll_back(
     let report = &mut restored.report;
     report.board = installation.map(|installation| installation.finish(&settings.data_dir));
     report.old_data =
-        replacement.and_then(Replacement::commit).map(|old| old.display().to_string());
+        replacement.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
     print_result(&restored, printer)
 }
 

@@ -5,7 +5,6 @@ use std::path::Path;
 use async_io::block_on;
 use clap::Args;
 use serde::Serialize;
-use solder_backup::data_dir::Replacement;
 use solder_backup::recover::{Conversion, check_recoverable, convert};
 use solder_backup::service::{poll_serving, require_root, roll_back};
 use solder_backup::survey::SurveyReport;
@@ -19,7 +18,9 @@ use super::{board_report, tokens};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child, sections,
+};
 
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
@@ -54,7 +55,7 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
         )
         .with_code(ErrorCode::Unsupported));
     };
-    let settings = unit.settings()?;
+    let settings = unit.settings(sections())?;
     let owner = require_root(&unit, &settings.data_dir, "recover")?;
     let client = poll::client(&settings)?;
     let prober = Prober::new(&settings)?;
@@ -104,7 +105,8 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
         Err(error) => return Err(roll_back(&unit, backup, None, error, "recovered")),
     };
 
-    let old_data = backup.and_then(Replacement::commit).map(|old| old.display().to_string());
+    let old_data =
+        backup.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
     let report = RecoverReport { old_data, survey };
     printer.print(&report)?;
     if let Some(old) = &report.old_data {

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, CommandFactory as _};
+use clap::Args;
 use serde::Serialize;
 use solder_backup::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
 use solder_backup::rotation::{Rotation, RotationOutcome};
@@ -24,8 +24,8 @@ use crate::commands::client::{self, ClientCommand};
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::{Unit, poll};
 use crate::{
-    Cli, CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Program, Report,
-    Session, argument_file,
+    CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Program, Report, Session,
+    sections, tree,
 };
 
 #[derive(Args)]
@@ -143,7 +143,7 @@ fn find_board(path: &Path) -> CliResult<LocalBoard> {
     };
 
     let command = format!("backup --full '{}'", path.display());
-    let mut board = LocalBoard::find(&unit, Program::running().backup_parts, &command)?;
+    let mut board = LocalBoard::find(&unit, sections(), Program::running().backup_parts, &command)?;
     unit.check_no_unfinished_restore()?;
     if let Some(error) = &board.config_error {
         errln!("Warning: saving the last valid config files, because of this error: {error}");
@@ -152,7 +152,7 @@ fn find_board(path: &Path) -> CliResult<LocalBoard> {
     // A new address or data directory applies only after a restart.
     if unit.is_running
         && let Some(copy) = ConfigCopy::current()
-        && let Ok(running) = copy.sources.settings()
+        && let Ok(running) = copy.sources.settings(sections())
     {
         board.settings = running;
     }
@@ -208,7 +208,8 @@ fn local_session(settings: &Settings, globals: GlobalArgs) -> CliResult<Session>
 
 fn parse_job(command: &str, file: &Path) -> Option<Vec<(String, OsString)>> {
     let args = vec!["solder".into(), command.into(), format!("@{}", file.display()).into()];
-    let matches = Cli::command().try_get_matches_from(argument_file::expand(args).ok()?).ok()?;
+    let args = Program::running().expand_arguments(args).ok()?;
+    let matches = tree::as_defined(false).try_get_matches_from(args).ok()?;
     let (_, matches) = matches.subcommand()?;
 
     let mut arguments = Vec::new();

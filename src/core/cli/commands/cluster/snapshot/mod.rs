@@ -27,7 +27,7 @@ use solder_replica::snapshot::{self, SnapshotError};
 use self::salvage::SnapshotSalvageArgs;
 use self::save::SnapshotSaveArgs;
 use super::restore::next_steps;
-use crate::{CliError, CliResult, Format, Output, Program, Report, Response, Session};
+use crate::{CliError, CliResult, Format, Output, Program, Report, Response, Session, sections};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -179,7 +179,7 @@ fn status(file: &Path, session: &Session) -> CliResult {
 /// Loads the settings that `serve` would use, including variables and a configuration file.
 fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError> {
     let load = |peer_auto_tls: Option<String>| {
-        solder_config::load(&solder_config::Flags::from_pairs([
+        let flags = solder_config::Flags::from_pairs([
             ("data-dir", args.data_dir.clone()),
             ("name", args.name.clone()),
             ("initial-cluster", args.initial_cluster.clone()),
@@ -189,7 +189,8 @@ fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError>
             ("quota-backend-bytes", args.quota_backend_bytes.clone()),
             ("wal-dir", args.wal_dir.clone()),
             ("peer-auto-tls", peer_auto_tls),
-        ]))
+        ]);
+        solder_config::load(&flags, sections())
     };
 
     let loaded = load(None);

@@ -8,7 +8,9 @@ use solder_backup::{ca_copy, data_dir};
 use solder_mvcc::store::Loss;
 use solder_replica::snapshot::{Salvage, SnapshotScope};
 
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Progress, Report, Session};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Program, Progress, Report, Session, sections,
+};
 
 #[derive(Args)]
 pub(crate) struct SnapshotSalvageArgs {
@@ -82,7 +84,7 @@ pub(super) fn run(args: &SnapshotSalvageArgs, session: &Session) -> CliResult {
             "a salvaged snapshot cannot be written to standard output. Pass a file name",
         ));
     }
-    let read_ca = || ca_copy::read_local(Some(args.data_dir.as_path()));
+    let read_ca = || ca_copy::read_local(Some(args.data_dir.as_path()), sections());
     let local_ca = args.with_authority.then(read_ca).transpose()?;
 
     let progress = Progress::start("salvage");

@@ -17,6 +17,7 @@ use solder_replica::snapshot::{self, SnapshotScope};
 
 use crate::{
     CliError, CliResult, Format, Output, Progress, Report, Session, Status, error_format, go,
+    sections,
 };
 
 #[derive(Args)]
@@ -90,7 +91,9 @@ pub(super) fn is_stdout(file: &Path) -> bool {
 async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -> CliResult {
     check_replaceable(file)?;
     let local_ca = match &args.with_authority {
-        Some(dir) => Some(ca_copy::read_local(dir.as_deref().or(args.data_dir.as_deref()))?),
+        Some(dir) => {
+            Some(ca_copy::read_local(dir.as_deref().or(args.data_dir.as_deref()), sections())?)
+        }
         None => None,
     };
 

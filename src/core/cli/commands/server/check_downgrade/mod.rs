@@ -17,7 +17,7 @@ use self::requirements::Requirement;
 use self::version::Version;
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::{Unit, next_start};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, sections};
 
 #[derive(Args)]
 pub(crate) struct CheckDowngradeArgs {
@@ -95,14 +95,14 @@ fn find_data_dir(args: &CheckDowngradeArgs) -> CliResult<PathBuf> {
         ("config-file", args.config_file.clone()),
         ("data-dir", args.data_dir.clone()),
     ]);
-    let host = HostInfo::detect()?;
+    let host = HostInfo::detect(sections())?;
     if !solder_config::has_explicit_settings(&flags, &host) {
-        return Ok(service_data_dir(&next_start::sources()?));
+        return Ok(service_data_dir(&next_start::sources(sections())?));
     }
 
     // A mistyped path must not pass for a board without data.
     let sources = Sources::read(&flags, &host, None)?;
-    let data_dir = sources.program_settings()?.data_dir;
+    let data_dir = sources.program_settings(sections())?.data_dir;
     data_dir.read_dir().map_err(|error| CliError::file(&data_dir, &error))?;
     Ok(data_dir)
 }
@@ -110,7 +110,7 @@ fn find_data_dir(args: &CheckDowngradeArgs) -> CliResult<PathBuf> {
 /// The config file may be invalid, and in a chroot no systemd names the directory.
 pub(super) fn service_data_dir(sources: &Sources) -> PathBuf {
     let existing_dir = |sources: &Sources| {
-        let data_dir = sources.program_settings().ok()?.data_dir;
+        let data_dir = sources.program_settings(sections()).ok()?.data_dir;
         data_dir.exists().then_some(data_dir)
     };
 

@@ -1,21 +1,21 @@
 //! Handles a crash of the server: a panic, a memory fault or the watchdog's SIGABRT.
 //!
-//! The handler prints a backtrace, drives the outputs to their safe level, and then lets the
-//! process die of the original signal. On a board with devices, the handler replaces the process on
-//! the way, so a core dump does not show the original crash.
+//! The handler prints a backtrace, lets the extensions drive their outputs to a safe level, and
+//! then lets the process die of the original signal. An extension may replace the process on the
+//! way, so that a core dump does not show the original crash.
 
 #![allow(unsafe_code)]
 
 #[cfg(target_env = "gnu")]
 mod backtrace;
-#[cfg(feature = "gpio")]
-pub mod fail_safe;
 
 use std::ffi::c_int;
 use std::{mem, panic, process, ptr};
 
 use solder_cluster::board::store_crashes;
 use solder_daemon::signals;
+
+use crate::Program;
 
 const CRASH_SIGNALS: [c_int; 7] = [
     libc::SIGABRT,
@@ -48,8 +48,9 @@ extern "C" fn on_crash(signal: c_int) {
     #[cfg(target_env = "gnu")]
     backtrace::print();
     store_crashes::on_crash();
-    #[cfg(feature = "gpio")]
-    fail_safe::exec(signal);
+    for extension in Program::running().commands {
+        extension.on_crash(signal);
+    }
     die_of(signal)
 }
 
@@ -65,7 +66,8 @@ pub fn die_of(signal: c_int) -> ! {
     }
 }
 
-fn unblock_signals() {
+/// Undoes the signal mask of the handler, which a replaced process inherits.
+pub fn unblock_signals() {
     // SAFETY: `sigemptyset` initializes the set, and the old mask may be null.
     unsafe {
         let mut none: libc::sigset_t = mem::zeroed();

@@ -33,7 +33,9 @@ use crate::support::systemd::Unit;
 use crate::support::systemd::config_copy::{self, ConfigCopy, PersistError, RUNTIME_FILE};
 use crate::support::systemd::reload::{Outcome, reload_with_summary};
 use crate::support::systemd::service_user::ServiceUser;
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report, sections,
+};
 
 /// systemd kills this command after 90 s, without an explanation.
 const TIME_LIMIT: Duration = Duration::from_secs(80);
@@ -113,10 +115,10 @@ fn ask_systemd(globals: GlobalArgs, printer: Printer) -> CliResult {
 
     // The reload has succeeded, even if the files have become invalid since.
     if let Some((old, new)) = copies
-        && let Ok(new) = new.sources.for_restart().settings()
+        && let Ok(new) = new.sources.for_restart().settings(sections())
     {
         super::check_config::print_new_warnings(
-            old.sources.for_restart().settings().ok().as_ref(),
+            old.sources.for_restart().settings(sections()).ok().as_ref(),
             &new,
         );
     }
@@ -160,7 +162,7 @@ fn reload(deadline: Instant) -> Result<String, ReloadError> {
 
     // A unit without `gpio.conf` has no copy, and so nothing to commit.
     let copy = ConfigCopy::current();
-    let edited = copy.as_ref().map(|copy| copy.sources.reread()).transpose();
+    let edited = copy.as_ref().map(|copy| copy.sources.reread(sections())).transpose();
 
     // The server is asked even if the files are invalid, so that `solder status` shows the error.
     server.send(&Request {
@@ -196,7 +198,7 @@ fn reload(deadline: Instant) -> Result<String, ReloadError> {
 /// systemd has read `/etc/default/solder` again for this process, but not for the server.
 fn changed_variables(copy: Option<&ConfigCopy>) -> Result<Vec<String>, ConfigError> {
     match copy {
-        Some(copy) => Ok(copy.sources.changed_variables(&HostInfo::detect()?)),
+        Some(copy) => Ok(copy.sources.changed_variables(&HostInfo::detect(sections())?)),
         None => Ok(Vec::new()),
     }
 }

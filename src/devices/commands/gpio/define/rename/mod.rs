@@ -23,6 +23,7 @@ use crate::definitions::error::DefineError;
 use crate::definitions::files::{DeviceFile, ServiceFiles};
 use crate::definitions::local_server::LocalServer;
 use crate::definitions::{config_text, new_name};
+use crate::settings::HasDevices as _;
 
 /// The move is one transaction, but may have to wait for an election or a slow SD card.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -169,7 +170,7 @@ impl Rename {
     /// Edits the file in memory, and checks that the devices differ in nothing but the name.
     fn stage(&mut self, file: &DeviceFile) -> CliResult {
         let mut expected =
-            self.settings.devices.clone().ok_or_else(|| DefineError::GpioOff.coded())?;
+            self.settings.devices().cloned().ok_or_else(|| DefineError::GpioOff.coded())?;
         if let Some(device) = expected.devices.remove(&self.old.name) {
             expected.devices.insert(self.new.name.clone(), device);
         }
@@ -181,7 +182,7 @@ impl Rename {
         });
         self.files.stage_bytes(file, &renamed);
 
-        if self.files.settings()?.devices != Some(expected) {
+        if self.files.settings()?.devices() != Some(&expected) {
             let DeviceFile { name, path } = file;
             return Err(DefineError::NotEditable { name: name.clone(), path: path.clone() }.coded());
         }

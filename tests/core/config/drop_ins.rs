@@ -10,10 +10,11 @@ use std::os::unix::fs::{chown, symlink};
 
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use solder_config::{ConfigError, DropIn, Flags, Sources};
+use solder_services::settings::HasServices as _;
 use tempfile::TempDir;
 use test_support::{golden, require};
 
-use super::{fake_host_with_env, parse_flags};
+use super::{fake_host_with_env, parse_flags, sections};
 
 const WEB_SERVICE: &str = "[service.web]\nport = 80\n";
 
@@ -39,12 +40,12 @@ fn read_sources(dir: &TempDir) -> Result<Sources, ConfigError> {
 }
 
 fn service_names(sources: &Sources) -> Vec<String> {
-    sources.settings().unwrap().services.services.into_keys().collect()
+    sources.settings(sections()).unwrap().services().services.keys().cloned().collect()
 }
 
 /// Returns the error, with paths relative to `dir`.
 fn settings_error(dir: &TempDir) -> String {
-    let error = read_sources(dir).and_then(|sources| sources.settings()).unwrap_err();
+    let error = read_sources(dir).and_then(|sources| sources.settings(sections())).unwrap_err();
     error.to_string().replace(&format!("{}/", dir.path().display()), "")
 }
 
@@ -67,7 +68,7 @@ fn reads_only_toml_files_even_without_a_main_file() {
     // The link is followed. Reading the hidden file or a backup would have defined `web` twice,
     // which is an error.
     assert_eq!(service_names(&sources), ["db", "web"]);
-    assert_eq!(sources.settings().unwrap().name, "shed");
+    assert_eq!(sources.settings(sections()).unwrap().name, "shed");
 }
 
 /// Each second file defines the same item with another spelling.
@@ -115,7 +116,10 @@ fn a_reload_does_not_wait_for_a_pipe() {
         let at_startup = read_sources(&dir).unwrap();
         mknodat(CWD, dir.path().join(name), FileType::Fifo, Mode::RWXU, 0).unwrap();
 
-        assert!(matches!(at_startup.reread(), Err(ConfigError::NotRegularFile { .. })), "{name}");
+        assert!(
+            matches!(at_startup.reread(sections()), Err(ConfigError::NotRegularFile { .. })),
+            "{name}"
+        );
     }
 }
 
@@ -134,30 +138,30 @@ fn rejects_the_directory_of_another_user() {
 fn reloads_keep_the_settings_that_need_a_restart() {
     let dir = config_dir(&[("solder.toml", "data-dir = '/old'\nname = 'shed'")]);
     let at_startup = read_sources(&dir).unwrap();
-    assert!(at_startup.reread().unwrap() == at_startup);
+    assert!(at_startup.reread(sections()).unwrap() == at_startup);
 
     write(&dir, "solder.toml", "data-dir = '/new'\nvoters = 3\non-alert = '/bin/true'");
     write(&dir, "conf.d/web.toml", WEB_SERVICE);
     // The second reload must still compare with the files from the start, not with the first
     // reload.
-    let reloaded = at_startup.reread().unwrap().reread().unwrap();
+    let reloaded = at_startup.reread(sections()).unwrap().reread(sections()).unwrap();
 
     // Other processes receive the sources as JSON.
     let copy: Sources = serde_json::from_value(serde_json::to_value(reloaded).unwrap()).unwrap();
     // These are the running server's settings, as its device programs and alerts get them.
-    let running = copy.program_settings().unwrap();
+    let running = copy.program_settings(sections()).unwrap();
     // `name` is listed because the edit has removed it from the file.
-    assert_eq!(copy.needs_restart(), ["name", "data-dir", "voters"]);
+    assert_eq!(copy.needs_restart(sections()), ["name", "data-dir", "voters"]);
     assert_eq!(running.data_dir.to_str(), Some("/old"));
     assert_eq!(running.name, "shed");
     assert!(running.on_alert.is_some());
     assert_eq!(service_names(&copy), ["web"]);
-    assert_eq!(copy.for_restart().settings().unwrap().data_dir.to_str(), Some("/new"));
+    assert_eq!(copy.for_restart().settings(sections()).unwrap().data_dir.to_str(), Some("/new"));
 
     // Moving a setting to another file does not change it.
     write(&dir, "solder.toml", "data-dir = '/old'");
     write(&dir, "conf.d/name.toml", "name = 'shed'");
-    assert!(copy.reread().unwrap().needs_restart().is_empty());
+    assert!(copy.reread(sections()).unwrap().needs_restart(sections()).is_empty());
 }
 
 #[test]
@@ -167,7 +171,7 @@ fn a_reload_rejects_files_that_would_break_the_next_start() {
 
     write(&dir, "solder.toml", "name = 'a/b'");
 
-    assert!(matches!(at_startup.reread(), Err(ConfigError::Setting { .. })));
+    assert!(matches!(at_startup.reread(sections()), Err(ConfigError::Setting { .. })));
 }
 
 #[test]
@@ -178,7 +182,7 @@ fn a_variable_still_overrides_an_edited_file() {
 
     write(&dir, "solder.toml", "name = 'b'");
 
-    assert!(at_startup.reread().unwrap().needs_restart().is_empty());
+    assert!(at_startup.reread(sections()).unwrap().needs_restart(sections()).is_empty());
     // One variable is removed and one is added. `HOME` is not a setting.
     let changed = at_startup.changed_variables(&fake_host_with_env("SOLDER_VOTERS=3 HOME=/root"));
     assert_eq!(changed, ["SOLDER_NAME", "SOLDER_VOTERS"]);
@@ -194,5 +198,5 @@ fn lists_what_each_drop_in_defines() {
         devices: vec!["pump".to_owned()],
         restart_keys: vec!["data-dir"],
     };
-    assert_eq!(read_sources(&dir).unwrap().drop_ins().unwrap(), [expected]);
+    assert_eq!(read_sources(&dir).unwrap().drop_ins(sections()).unwrap(), [expected]);
 }

@@ -5,16 +5,17 @@ use std::time::Duration;
 use solder_device_logic::controller::NumberSpec;
 use solder_device_logic::{Number, NumberRange};
 use solder_device_runtime::{DeviceConfig, HardwareKind};
+use solder_devices::settings::HasDevices as _;
 use test_support::golden;
 
-use super::ConfigFile;
+use crate::config::ConfigFile;
 
 fn device_file(settings: &str) -> ConfigFile {
     ConfigFile::new(format!("[devices.x]\n{}", settings.replace("; ", "\n")))
 }
 
 fn device(settings: &str) -> DeviceConfig {
-    device_file(settings).settings().devices.unwrap().devices.remove("x").unwrap()
+    device_file(settings).settings().devices().cloned().unwrap().devices.remove("x").unwrap()
 }
 
 fn number(settings: &str) -> NumberSpec {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use solder_device_runtime::DeviceConfig;
 use solder_device_runtime::mqtt::MqttInputKind;
+use solder_devices::settings::{DeviceExtras, HasDevices as _};
 use test_support::golden;
 
-use super::ConfigFile;
+use crate::config::ConfigFile;
 
 fn device_file(settings: &str) -> ConfigFile {
     ConfigFile::new(format!(
@@ -17,7 +18,7 @@ fn device_file(settings: &str) -> ConfigFile {
 
 fn device(settings: &str) -> DeviceConfig {
     let file = device_file(&format!("virtual = true; {settings}"));
-    file.settings().devices.unwrap().devices.remove("x").unwrap()
+    file.settings().devices().cloned().unwrap().devices.remove("x").unwrap()
 }
 
 #[test]
@@ -84,7 +85,7 @@ fn a_topic_is_used_as_it_is_written() {
     let file =
         device_file(r#"virtual = true; topic = "z/door "; availability = "'a'"; where = 'id = 7'"#);
     let settings = file.settings();
-    let door = &settings.devices.unwrap().devices["x"];
+    let door = &settings.devices().cloned().unwrap().devices["x"];
 
     assert_eq!(door.line, "mqtt z/door  where id=7");
     assert_eq!(door.mqtt_input().unwrap().availability.as_deref(), Some("'a'"));
@@ -99,6 +100,6 @@ fn a_field_of_another_tool_is_a_mistake_with_the_right_spelling() {
         ("where = 'DS18B20#Id=0A'", r#"write where = "DS18B20.Id=0A""#),
     ] {
         let settings = device_file(&format!("virtual = true; topic = t; {setting}")).settings();
-        assert_eq!(settings.mistakes[0].fix, fix);
+        assert_eq!(DeviceExtras::of(&settings).mistakes[0].fix, fix);
     }
 }

@@ -8,13 +8,19 @@ use std::time::Duration;
 
 use test_support::{assert_contains, golden};
 
-use super::{ConfigFile, error_for_flags, settings_for_flags};
+use crate::config::{ConfigFile, error_for_flags, fake_host, parse_flags, settings_for_flags};
+
+use solder_config::Origin;
+use solder_services::settings::HasServices as _;
 
 /// Checks that the report of `check-config` is a config file that defines the same services.
 #[track_caller]
 fn assert_report_has_same_services(file: &ConfigFile) {
     let from_report = ConfigFile::new(file.report()).settings();
-    assert_eq!(from_report.services.services, file.settings().services.services);
+    assert_eq!(
+        from_report.services().clone().services,
+        file.settings().services().clone().services
+    );
 }
 
 #[test]
@@ -32,7 +38,7 @@ fn parses_service_tables() {
         timeout = 1min",
     );
 
-    let services = file.settings().services.services;
+    let services = file.settings().services().clone().services;
 
     let web = &services["web"];
     assert_eq!(web.instance().port, 8080);
@@ -55,7 +61,7 @@ fn a_service_table_may_be_empty_or_have_metadata() {
         meta = {path = '/shop', x = 1}",
     );
 
-    let services = file.settings().services.services;
+    let services = file.settings().services().clone().services;
 
     assert_eq!(services.len(), 2);
     // Port 0 stands for a service without a port.
@@ -104,7 +110,7 @@ fn instances_of_one_service_keep_their_commas_through_check_config() {
         meta = {pairs = 'a,b=2'}",
     );
 
-    let parsed = file.settings().services;
+    let parsed = file.settings().services().clone();
     assert_eq!(parsed.check_networks.len(), 2);
     assert_eq!(parsed.services["web-1"].id.service, "web");
 
@@ -113,7 +119,7 @@ fn instances_of_one_service_keep_their_commas_through_check_config() {
     assert_eq!(second.definition().tags, ["a,b", "C"]);
     assert_eq!(second.definition().meta["pairs"], "a,b=2");
 
-    assert_eq!(ConfigFile::new(file.report()).settings().services, parsed);
+    assert_eq!(ConfigFile::new(file.report()).settings().services().clone(), parsed);
 }
 
 /// A *profile* is the set of defaults that `--board` selects. 8600 is the default port for DNS.
@@ -129,7 +135,7 @@ fn dns_is_on_by_default_with_mdns_discovery_a_profile_or_a_service() {
         ("--dns 53", "127.0.0.1:53"),
         ("--dns localhost,10.0.0.7:53", "127.0.0.1:8600 10.0.0.7:53"),
     ] {
-        let services = settings_for_flags(args).services;
+        let services = settings_for_flags(args).services().clone();
         let addresses: Vec<String> = services.dns.iter().map(ToString::to_string).collect();
         assert_eq!(addresses.join(" "), expected, "{args}");
         assert!(services.mdns_enabled, "{args}");
@@ -138,7 +144,7 @@ fn dns_is_on_by_default_with_mdns_discovery_a_profile_or_a_service() {
 
 #[test]
 fn dns_and_mdns_can_be_turned_off() {
-    let services = settings_for_flags("--discovery mdns --dns off --no-mdns").services;
+    let services = settings_for_flags("--discovery mdns --dns off --no-mdns").services().clone();
 
     assert!(services.dns.is_empty());
     assert!(!services.mdns_enabled);
@@ -147,4 +153,13 @@ fn dns_and_mdns_can_be_turned_off() {
 #[test]
 fn rejects_an_invalid_dns_address() {
     golden::assert_message("--dns here", &error_for_flags("--dns here"));
+}
+
+#[test]
+fn an_error_keeps_the_file_and_line() {
+    let file = ConfigFile::new("[service.web]\nport = 80\nweight = 'heavy'");
+
+    let error = solder_config::resolve(&parse_flags(&file.flag()), &fake_host()).unwrap_err();
+
+    assert_eq!(error.origin(), Some(Origin::File { path: file.path().into(), line: 3 }), "{error}");
 }

@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use solder_device_logic::Level;
+use solder_devices::settings::HasDevices as _;
 use test_support::{assert_contains, golden};
 
-use super::ConfigFile;
+use crate::config::ConfigFile;
 
 #[test]
 fn rejects_invalid_device_tables() {
@@ -115,7 +116,7 @@ fn shared_lines_and_impossible_levels_are_only_warnings() {
 
     // A plain GPIO line cannot dim, so the lamp's levels become "on". A PWM channel and a program
     // can dim.
-    let devices = settings.devices.unwrap().devices;
+    let devices = settings.devices().cloned().unwrap().devices;
     let half = Level::from_millionths(500_000);
     assert_eq!(devices["lamp"].rules.initial, Level::ON);
     assert_eq!(devices["lamp"].rules.failsafe.unwrap().level, Level::ON);
@@ -159,7 +160,7 @@ fn an_interlock_group_shares_its_pause_and_ignores_letter_case() {
     let settings = file.settings();
     golden::assert_message("a group of one", &settings.warnings.join("\n"));
 
-    let devices = settings.devices.unwrap().devices;
+    let devices = settings.devices().cloned().unwrap().devices;
     let up = devices["up"].rules.interlock.as_ref().unwrap();
     let down = devices["down"].rules.interlock.as_ref().unwrap();
     assert_eq!(up.group, down.group);

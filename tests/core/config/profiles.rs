@@ -11,7 +11,9 @@ use solder_cluster::board::AutoCompaction;
 use solder_config::{DiskSpace, HostInfo, Profile, Settings};
 use test_support::golden;
 
-use super::{ConfigFile, error_for_flags, fake_host, parse_flags, resolve, settings_for_flags};
+use super::{
+    ConfigFile, error_for_flags, fake_host, parse_flags, resolve, sections, settings_for_flags,
+};
 
 const MIB: u64 = 1 << 20;
 
@@ -23,7 +25,7 @@ fn host_with_word_bits(word_bits: u32) -> HostInfo {
 fn built_in_profiles_have_the_recorded_settings() {
     let mut summary = String::new();
     for name in Profile::names() {
-        let description = Profile::built_in(name).unwrap().description;
+        let description = Profile::built_in(name, sections()).unwrap().description;
         assert!(!description.is_empty(), "{name}");
         summary += &format!("{name}: {description}\n");
 
@@ -40,7 +42,7 @@ fn built_in_profiles_have_the_recorded_settings() {
     }
 
     let advice = "If the change is intended, run the test with UPDATE_GOLDENFILES=1.";
-    golden::assert_file("tests/config/boards.golden", &summary, advice);
+    golden::assert_file("tests/core/config/boards.golden", &summary, advice);
 }
 
 /// Formats the settings that a profile affects.

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use solder_device_logic::{Failsafe, Level, OutputRules};
 use solder_device_runtime::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource};
+use solder_devices::settings::HasDevices as _;
 use test_support::golden;
 
-use super::{ConfigFile, error_for_flags, settings_for_flags};
+use crate::config::{ConfigFile, error_for_flags, settings_for_flags};
 
 #[test]
 fn parses_an_output_and_an_input() {
@@ -28,7 +29,7 @@ fn parses_an_output_and_an_input() {
         debounce = 20ms",
     );
 
-    let parsed = file.settings().devices.unwrap();
+    let parsed = file.settings().devices().cloned().unwrap();
     assert_eq!(parsed.chips, GpioBackend::Kernel);
     assert!(!parsed.allows_free_lines);
     assert_eq!(parsed.devices.len(), 2);
@@ -45,7 +46,7 @@ fn parses_an_output_and_an_input() {
     assert_eq!(parsed.devices["bell push"], button);
 
     // The report of `check-config` is a config file with the same devices.
-    let from_report = ConfigFile::new(file.report()).settings().devices.unwrap();
+    let from_report = ConfigFile::new(file.report()).settings().devices().cloned().unwrap();
     assert_eq!(from_report.devices, parsed.devices);
 }
 
@@ -64,7 +65,7 @@ fn parses_programs_and_pwm_channels() {
         line = pin12",
     );
 
-    let devices = file.settings().devices.unwrap().devices;
+    let devices = file.settings().devices().cloned().unwrap().devices;
 
     let HardwareKind::Program(program) = &devices["blinds"].kind else { panic!("{devices:?}") };
     assert_eq!(program.argv, ["/bin/blinds", "--room", "west"]);
@@ -105,14 +106,14 @@ fn parses_the_rules_of_an_output() {
         failsafe: Some(Failsafe { level: Level::OFF, after: None }),
         ..OutputRules::default()
     };
-    assert_eq!(file.settings().devices.unwrap().devices["pump"].rules, expected);
+    assert_eq!(file.settings().devices().cloned().unwrap().devices["pump"].rules, expected);
 }
 
 #[test]
 fn pwm_accepts_only_a_line_with_hardware_pwm() {
     for line in ["GPIO18", "gpio 18", "pin12"] {
         let file = ConfigFile::new(format!("[devices.fan]\npwm = '{line}'"));
-        assert_eq!(file.settings().devices.unwrap().devices["fan"].line, "GPIO18");
+        assert_eq!(file.settings().devices().cloned().unwrap().devices["fan"].line, "GPIO18");
     }
 
     golden::assert_message("GPIO17", &ConfigFile::new("[devices.fan]\npwm = 'GPIO17'").error());
@@ -120,8 +121,8 @@ fn pwm_accepts_only_a_line_with_hardware_pwm() {
 
 #[test]
 fn gpio_is_off_by_default() {
-    assert!(settings_for_flags("").devices.is_none());
-    assert!(settings_for_flags("--gpio off --gpio-all").devices.is_none());
+    assert!(settings_for_flags("").devices().is_none());
+    assert!(settings_for_flags("--gpio off --gpio-all").devices().is_none());
 }
 
 /// A free line is one that no device uses. Clients may be allowed to use it directly.
@@ -136,7 +137,7 @@ fn flags_select_the_gpio_backend() {
         ("--gpio simulated", GpioBackend::Simulated(Vec::new()), true),
         ("--gpio simulated:GPIO22=GPIO27,pin3=pin5", GpioBackend::Simulated(jumpers), true),
     ] {
-        let devices = settings_for_flags(args).devices.unwrap();
+        let devices = settings_for_flags(args).devices().cloned().unwrap();
         assert_eq!(devices.chips, backend, "{args}");
         assert_eq!(devices.allows_free_lines, allows_free_lines, "{args}");
     }

@@ -4,18 +4,17 @@
 //! output off. There, each word could mean either level, so both mean off.
 
 use solder_base::input;
-use solder_device_logic::{Level, parse_level};
+use solder_device_logic::{ActionError, Level, parse_level};
 
-use crate::error::ValueError;
-use crate::file::Section;
-use crate::mistakes::SettingMistake;
+use super::DeviceTable;
+use crate::settings::SettingMistake;
 
 const LEVEL_KEYS: [&str; 2] = ["initial", "failsafe"];
 
-impl Section<'_> {
+impl DeviceTable<'_> {
     /// Parses the value of `initial` or `failsafe`.
-    pub(super) fn level(&self, text: &str) -> Result<Level, ValueError> {
-        if self.is_ambiguous(text) { Ok(Level::OFF) } else { Ok(parse_level(text)?) }
+    pub(super) fn level(&self, text: &str) -> Result<Level, ActionError> {
+        if self.is_ambiguous(text) { Ok(Level::OFF) } else { parse_level(text) }
     }
 
     pub(crate) fn ambiguous_levels(&self, device: &str) -> Vec<SettingMistake> {

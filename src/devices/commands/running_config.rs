@@ -11,8 +11,7 @@ use std::path::PathBuf;
 use rustix::process::geteuid;
 use solder_base::system::{runtime_directory, write_atomic};
 use solder_config::Sources;
-
-use crate::support::systemd::config_copy;
+use solder_process::systemd::config_copy;
 
 const FILE: &str = "running-config.json";
 
@@ -23,7 +22,7 @@ fn path() -> Option<PathBuf> {
 }
 
 /// A failure is only a warning, because the copy matters only after an edit of the file.
-pub(crate) fn save(sources: &Sources) {
+pub(super) fn save(sources: &Sources) {
     let Some(path) = path() else { return };
     let json = serde_json::to_string(sources).expect("the crash handler has serialized them");
 
@@ -33,7 +32,7 @@ pub(crate) fn save(sources: &Sources) {
 }
 
 /// Ignores another user's copy, because it names programs to run.
-pub fn load() -> Option<Sources> {
+pub(super) fn load() -> Option<Sources> {
     let file = File::open(path()?).ok()?;
     if file.metadata().ok()?.uid() != geteuid().as_raw() {
         return None;

@@ -10,6 +10,7 @@
 //! ```
 
 use solder_base::input;
+use solder_config::ConfigError;
 use solder_device_logic::Number;
 use solder_device_runtime::mqtt::{
     MessageFilter, MqttInput, MqttInputKind, MqttNameError, MqttNumber, check_field, check_topic,
@@ -18,10 +19,8 @@ use solder_device_runtime::mqtt::{
 use solder_device_runtime::{DeviceConfig, HardwareKind};
 
 use super::virtual_device::NUMBER_KEYS;
-use super::{DIRECTIONS, DeviceTableError, Direction, RULE_KEYS};
-use crate::error::ConfigError;
-use crate::file::Section;
-use crate::mistakes::SettingMistake;
+use super::{DIRECTIONS, DeviceTable, DeviceTableError, Direction, RULE_KEYS};
+use crate::settings::SettingMistake;
 
 /// The keys that a virtual device can have only if it has the first of them.
 pub(super) const TOPIC_KEYS: [&str; 7] =
@@ -32,7 +31,7 @@ const MQTT_KEYS: [&str; 4] = ["topic", "field", "where", "availability"];
 
 /// What is wrong with the MQTT settings of a device.
 #[derive(Debug, thiserror::Error)]
-pub enum TopicTableError {
+pub(crate) enum TopicTableError {
     #[error("{key}: {source}")]
     InvalidName { key: &'static str, source: MqttNameError },
     #[error("`{key}` is for a virtual number or switch that reads MQTT. Add virtual = true")]
@@ -63,7 +62,7 @@ pub enum TopicTableError {
     ForeignField(SettingMistake),
 }
 
-impl Section<'_> {
+impl DeviceTable<'_> {
     /// Rejects the MQTT settings of a device that has no use for them.
     pub(super) fn reject_topic_keys(&self, is_virtual: bool) -> Result<(), ConfigError> {
         if !is_virtual && let Some(key) = self.first_present(&MQTT_KEYS) {

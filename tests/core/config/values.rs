@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use clap::Parser as _;
 use clap::error::ErrorKind;
 use solder_base::logging;
 use solder_cluster::board::AutoCompaction;
 use test_support::assert_contains;
 
-use super::{CommandLine, settings_for_flags};
+use super::{parser, settings_for_flags};
 
 #[test]
 fn accepts_the_flag_syntax_of_go() {
@@ -37,7 +36,7 @@ fn accepts_the_flag_syntax_of_go() {
 
 #[test]
 fn suggests_the_correct_flag_for_a_typo() {
-    let error = CommandLine::try_parse_from(["solder", "--nmae", "x"]).err().unwrap();
+    let error = parser().try_get_matches_from(["solder", "--nmae", "x"]).err().unwrap();
 
     assert_eq!(error.kind(), ErrorKind::UnknownArgument);
     assert_contains(&error.to_string(), "'--nmae'");

@@ -10,6 +10,8 @@
 //!
 //! The `exec` also ends all other threads, and releases the GPIO lines and the data directory.
 
+#![allow(unsafe_code)]
+
 use std::ffi::c_int;
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -18,14 +20,36 @@ use std::ptr;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::fs::{MemfdFlags, memfd_create};
-use solder_config::Sources;
+use solder_cli::crash;
+use solder_config::{Settings, Sources};
 use solder_daemon::signals;
+
+use super::running_config;
+use crate::settings::HasDevices as _;
 
 /// The descriptor of the in-memory file that holds the server's `Sources`. Negative until `arm`.
 static SOURCES_FD: AtomicI32 = AtomicI32::new(-1);
 
+pub(super) fn arm_at_startup(settings: &Settings, sources: &Sources) {
+    if settings.devices().is_some()
+        && let Err(error) = arm(sources)
+    {
+        errln!(
+            "Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a \
+             crash."
+        );
+    }
+}
+
+/// Makes `fail-safe` use these sources, both in the crash handler and after a kill.
+pub(super) fn arm(sources: &Sources) -> io::Result<()> {
+    keep_in_memory(sources)?;
+    running_config::save(sources);
+    Ok(())
+}
+
 /// From now on, a crash drives the outputs that `sources` define to their safe level.
-pub(crate) fn arm(sources: &Sources) -> io::Result<()> {
+fn keep_in_memory(sources: &Sources) -> io::Result<()> {
     let mut file = File::from(memfd_create("solder-config", MemfdFlags::CLOEXEC)?);
     file.write_all(&serde_json::to_vec(sources)?)?;
     file.rewind()?;
@@ -69,9 +93,9 @@ pub(super) fn exec(signal: c_int) {
 }
 
 /// Continues after the `exec`, and returns the configuration of the server that has crashed.
-pub fn resume() -> io::Result<Sources> {
+pub(super) fn resume() -> io::Result<Sources> {
     // The handler has blocked all signals. Device programs must not inherit that.
     signals::discard_stop_signals();
-    super::unblock_signals();
+    crash::unblock_signals();
     Ok(serde_json::from_reader(io::stdin().lock())?)
 }

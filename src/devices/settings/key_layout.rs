@@ -8,7 +8,7 @@ use solder_device_logic::{Action, DEVICES, DeviceName, KeyPart, Level};
 
 /// The layout of the keys under `devices/`.
 #[derive(Debug)]
-pub struct DeviceKeyLayout;
+pub(super) struct DeviceKeyLayout;
 
 impl DeviceKeys for DeviceKeyLayout {
     fn prefix(&self) -> &[u8] {

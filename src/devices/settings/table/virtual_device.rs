@@ -9,14 +9,13 @@
 //! ```
 
 use solder_base::input;
+use solder_config::{ConfigError, parse_bool};
 use solder_device_logic::controller::NumberSpec;
 use solder_device_logic::{Number, NumberRange};
 use solder_device_runtime::{DeviceConfig, HardwareKind};
 
-use super::{DIRECTIONS, DeviceTableError, Direction, RULE_KEYS};
-use crate::error::{ConfigError, ValueError};
-use crate::file::Section;
-use crate::reader::parse_bool;
+use super::{DIRECTIONS, DeviceTable, DeviceTableError, Direction, RULE_KEYS};
+use crate::settings::error::DeviceValueError;
 
 pub(super) const SWITCH_KEYS: [&str; 2] = ["direction", "alert"];
 pub(super) const NUMBER_KEYS: [&str; 6] = ["min", "max", "unit", "step", "gap", "max-age"];
@@ -29,7 +28,7 @@ const DEFAULT_MIN: f64 = 0.001;
 
 /// What is wrong with the settings of a virtual number.
 #[derive(Debug, thiserror::Error)]
-pub enum NumberTableError {
+pub(crate) enum NumberTableError {
     #[error(
         "`{key}` is for a virtual number, which needs both `min` and `max`. Example: min = 5, \
          max = 30"
@@ -58,7 +57,7 @@ pub enum NumberTableError {
     InitialOfSwitch,
 }
 
-impl Section<'_> {
+impl DeviceTable<'_> {
     pub(super) fn virtual_device(&self) -> Result<DeviceConfig, ConfigError> {
         if self.entry("topic").is_some() {
             return self.topic_device();
@@ -150,6 +149,6 @@ fn default_for(width: f64, defaults: &[(f64, f64)]) -> Number {
 }
 
 /// Accepts the same numbers as a command does.
-fn parse_value(text: &str) -> Result<Number, ValueError> {
-    Number::parse(text).map_err(|_| ValueError::NotANumber { text: text.into() })
+fn parse_value(text: &str) -> Result<Number, DeviceValueError> {
+    Number::parse(text).map_err(|_| DeviceValueError::NotANumber { text: text.into() })
 }

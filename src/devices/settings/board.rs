@@ -5,17 +5,16 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use solder_base::input;
+use solder_config::{ConfigError, FileEntry, SettingsReader};
 use solder_device_logic::{Interlock, Level, Location};
 use solder_device_runtime::pigpio::{PigpioSettings, double_inversion_warning};
 use solder_device_runtime::{
     DeviceConfig, DeviceCounts, DeviceSettings, GpioBackend, HardwareKind, parse_line_name,
 };
 
-use crate::device_table::{self, DeviceTableError};
-use crate::error::{ConfigError, ValueError};
-use crate::file::{FileEntry, Section, TableKind};
-use crate::reader::SettingsReader;
-use crate::services::command_socket;
+use super::SettingMistake;
+use super::error::DeviceValueError;
+use super::table::{self, DeviceTable, DeviceTableError};
 
 /// The smallest daily budget for publishing device states: one WAL block.
 const REPORT_BYTES_MIN: i64 = 4096;
@@ -30,8 +29,9 @@ type DevicesByName = BTreeMap<String, DeviceConfig>;
 /// `gpio` selects the kernel's chips or simulated ones. If it is unset, GPIO is on only if there
 /// are devices, `gpio-all` or pigpio listeners. Clients may drive free lines with `gpio-all`, and
 /// always on simulated chips.
-pub(crate) fn settings(
+pub(super) fn settings(
     reader: &mut SettingsReader<'_>,
+    mistakes: &mut Vec<SettingMistake>,
 ) -> Result<Option<DeviceSettings>, ConfigError> {
     let gpio = reader.text("gpio");
     let gpio_all = reader.parse_bool("gpio-all")?;
@@ -41,7 +41,7 @@ pub(crate) fn settings(
         devices: reader.number("device-capacity", CAPACITY)? as usize,
         rules: reader.number("rule-capacity", CAPACITY)? as usize,
     };
-    let devices = devices(reader)?;
+    let devices = devices(reader, mistakes)?;
     let location = reader.optional("location", Location::parse)?;
     let trusts_clock = reader.parse_bool("trust-clock")?;
     let pigpio_listeners = reader.list("pigpio");
@@ -53,7 +53,7 @@ pub(crate) fn settings(
     let Some(chips) = reader.parse("gpio", parse_backend)? else { return Ok(None) };
 
     let allows_free_lines = gpio_all || chips != GpioBackend::Kernel;
-    let command_socket = command_socket(reader)?;
+    let command_socket = reader.command_socket()?;
     Ok(Some(DeviceSettings {
         chips,
         allows_free_lines,
@@ -67,46 +67,49 @@ pub(crate) fn settings(
 }
 
 /// This is separate from `settings`, because switching outputs off must not depend on `mqtt`.
-pub(crate) fn require_broker_for_topics(reader: &SettingsReader<'_>) -> Result<(), ConfigError> {
-    if reader.raw.value("mqtt").text.is_empty() {
-        for section in reader.raw.sections(TableKind::Device) {
-            section.reject_topic()?;
+pub(super) fn require_broker_for_topics(reader: &SettingsReader<'_>) -> Result<(), ConfigError> {
+    if reader.is_empty("mqtt") {
+        for table in table::all(reader) {
+            table.reject_topic()?;
         }
     }
     Ok(())
 }
 
 /// Parses the device tables, and warns about settings that are valid but probably mistakes.
-fn devices(reader: &mut SettingsReader<'_>) -> Result<DevicesByName, ConfigError> {
-    let sections = reader.raw.sections(TableKind::Device);
+fn devices(
+    reader: &mut SettingsReader<'_>,
+    mistakes: &mut Vec<SettingMistake>,
+) -> Result<DevicesByName, ConfigError> {
+    let tables = table::all(reader);
     let mut devices = DevicesByName::new();
-    for section in &sections {
-        let (name, device) = device_table::parse(section)?;
+    for table in &tables {
+        let (name, device) = table::parse(table)?;
         if devices.contains_key(&name) {
-            return Err(section.error(DeviceTableError::DuplicateName { name }));
+            return Err(table.error(DeviceTableError::DuplicateName { name }));
         }
-        reader.mistakes.extend(section.ambiguous_levels(&name));
-        reader.mistakes.extend(section.foreign_field(&name));
+        mistakes.extend(table.ambiguous_levels(&name));
+        mistakes.extend(table.foreign_field(&name));
         devices.insert(name, device);
     }
 
     let warnings = &mut reader.warnings;
-    warnings.extend(reader.mistakes.iter().map(ToString::to_string));
+    warnings.extend(mistakes.iter().map(ToString::to_string));
     for (name, device) in &mut devices {
         round_up_levels(name, device, warnings);
     }
     warn_about_shared_lines(&devices, warnings);
     unify_interlock_pauses(&mut devices, warnings);
-    for section in &sections {
-        warn_about_missing_units(section, warnings);
-        warn_about_padded_topics(section, warnings);
+    for table in &tables {
+        warn_about_missing_units(table, warnings);
+        warn_about_padded_topics(table, warnings);
     }
 
     Ok(devices)
 }
 
 /// Parses the value of `gpio`. Returns `None` for `off`.
-fn parse_backend(text: &str) -> Result<Option<GpioBackend>, ValueError> {
+fn parse_backend(text: &str) -> Result<Option<GpioBackend>, DeviceValueError> {
     let backend = match text.to_ascii_lowercase().as_str() {
         "off" | "false" | "no" => return Ok(None),
         "" | "auto" | "on" | "true" | "yes" => GpioBackend::Kernel,
@@ -118,8 +121,8 @@ fn parse_backend(text: &str) -> Result<Option<GpioBackend>, ValueError> {
 
 /// Parses the simulated lines that are connected to each other:
 /// `simulated:GPIO22=GPIO27,GPIO5=GPIO6`.
-fn parse_connections(text: &str) -> Result<Vec<(String, String)>, ValueError> {
-    let invalid = || ValueError::InvalidGpioBackend { text: text.into() };
+fn parse_connections(text: &str) -> Result<Vec<(String, String)>, DeviceValueError> {
+    let invalid = || DeviceValueError::InvalidGpioBackend { text: text.into() };
     let (kind, pairs) = text.split_once(':').ok_or_else(invalid)?;
     if !kind.trim().eq_ignore_ascii_case("simulated") {
         return Err(invalid());
@@ -185,37 +188,37 @@ fn round_up_levels(name: &str, device: &mut DeviceConfig, warnings: &mut Vec<Str
 
 /// Warns if `debounce` or `pulse` is 1 or more without a unit. Solder reads seconds, but other
 /// programs use milliseconds.
-fn warn_about_missing_units(section: &Section<'_>, warnings: &mut Vec<String>) {
+fn warn_about_missing_units(table: &DeviceTable<'_>, warnings: &mut Vec<String>) {
     for key in ["debounce", "pulse"] {
-        let Some(FileEntry { text, line, .. }) = section.entry(key) else { continue };
+        let Some(FileEntry { text, line, .. }) = table.entry(key) else { continue };
         let Ok(seconds) = input::unquote(text).parse::<f64>() else { continue };
 
         if seconds >= 1.0 {
             warnings.push(format!(
                 "{}: line {line}: device {}: {key} = {text} means {text} seconds. For \
                  milliseconds, write \"{text}ms\"",
-                section.path.display(),
-                section.name
+                table.path.display(),
+                table.name
             ));
         }
     }
 }
 
 /// Warns about spaces or quotation marks around a topic, which are easy to paste by accident.
-fn warn_about_padded_topics(section: &Section<'_>, warnings: &mut Vec<String>) {
+fn warn_about_padded_topics(table: &DeviceTable<'_>, warnings: &mut Vec<String>) {
     for key in ["topic", "availability"] {
-        let Some(FileEntry { text, .. }) = section.entry(key) else { continue };
+        let Some(FileEntry { text, .. }) = table.entry(key) else { continue };
         if input::unquote(text) != text {
             warnings.push(format!(
                 "device {}: the spaces or quotation marks around {text:?} are part of the topic",
-                section.name
+                table.name
             ));
         }
     }
 }
 
 /// Warns about each active-low output on a GPIO line if pigpio clients can use this board's lines.
-pub(crate) fn warn_about_double_inversion(
+pub(super) fn warn_about_double_inversion(
     reader: &mut SettingsReader<'_>,
     board: &str,
     settings: Option<&DeviceSettings>,

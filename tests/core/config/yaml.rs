@@ -138,6 +138,8 @@ fn errors_name_the_line() {
 #[test]
 fn an_edited_file_is_still_yaml() {
     // `with_setting` returns the file's text with one setting added or replaced.
-    let edited = solder_config::with_setting(b"---\ncors:\n  - http://a\n", "name", "b").unwrap();
+    let edited =
+        solder_config::with_setting(b"---\ncors:\n  - http://a\n", super::sections(), "name", "b")
+            .unwrap();
     assert_same_as_flags(&edited, "--cors http://a --name b");
 }

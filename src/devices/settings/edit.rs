@@ -7,31 +7,36 @@
 use std::borrow::Cow;
 
 use solder_base::input;
+use solder_config::{FileEntry, FileError, Item, LineError, Sections, parse_entries};
 
-use crate::Item;
-use crate::file::{self, FileEntry, FileError, LineError, TableKind};
+use super::TABLES;
 
 /// Returns the keys and unparsed values of a device, in file order.
-pub fn device_settings(file: &[u8], device: &str) -> Result<Vec<(String, String)>, FileError> {
-    let mut entries = file::parse_entries(file)?;
+pub(crate) fn device_settings(
+    file: &[u8],
+    sections: Sections,
+    device: &str,
+) -> Result<Vec<(String, String)>, FileError> {
+    let mut entries = parse_entries(file, sections)?;
     entries.retain(|entry| belongs_to(entry, device) && !entry.is_placeholder());
     Ok(entries.into_iter().map(|entry| (entry.key, entry.text)).collect())
 }
 
 /// Returns the file's text with a device's setting changed, or removed if `value` is `None`. A new
 /// setting follows the device's last setting. Fails for an inline table or a multi-line value.
-pub fn with_device_setting(
+pub(crate) fn with_device_setting(
     file: &[u8],
+    sections: Sections,
     device: &str,
     key: &str,
     value: Option<&toml::Value>,
 ) -> Result<String, FileError> {
-    let entries = file::parse_entries(file)?;
+    let entries = parse_entries(file, sections)?;
     let text = match str::from_utf8(file) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => Cow::Owned(input::decode_text(file)?),
     };
-    let edit = DeviceEdit { text: &text, entries: &entries, device, key, value };
+    let edit = DeviceEdit { text: &text, entries: &entries, sections, device, key, value };
 
     let existing = entries.iter().find(|entry| edit.is_target(entry));
     let last = entries.iter().rfind(|entry| belongs_to(entry, device));
@@ -49,14 +54,14 @@ pub fn with_device_setting(
 
 fn belongs_to(entry: &FileEntry, device: &str) -> bool {
     entry.table.as_ref().is_some_and(|table| {
-        table.kind == TableKind::Device
-            && Item::device(input::unquote(&table.name)).matches(&Item::device(device))
+        Item::table(table.kind, input::unquote(&table.name)).matches(&Item::table(&TABLES, device))
     })
 }
 
 struct DeviceEdit<'a> {
     text: &'a str,
     entries: &'a [FileEntry],
+    sections: Sections,
     device: &'a str,
     key: &'a str,
     value: Option<&'a toml::Value>,
@@ -94,7 +99,8 @@ impl DeviceEdit<'_> {
     fn comment_of<'a>(&self, line: &SettingLine<'a>) -> &'a str {
         for (marker, _) in line.content.match_indices(['#', ';', '/']) {
             let setting = line.content[..marker].trim_end();
-            let without_comment = file::parse_entries(line.replaced_by(setting).as_bytes());
+            let without_comment =
+                parse_entries(line.replaced_by(setting).as_bytes(), self.sections);
             if without_comment.is_ok_and(|entries| entries == self.entries) {
                 return &line.content[setting.len()..];
             }
@@ -104,7 +110,7 @@ impl DeviceEdit<'_> {
 
     /// Returns true if `edited` has the new value, and all other settings as before.
     fn is_achieved_by(&self, edited: &str) -> bool {
-        let Ok(after) = file::parse_entries(edited.as_bytes()) else { return false };
+        let Ok(after) = parse_entries(edited.as_bytes(), self.sections) else { return false };
 
         let actual = after.iter().find(|entry| self.is_target(entry)).map(|entry| &entry.text);
         let expected = self.value.map(|value| match value {
@@ -160,7 +166,13 @@ mod tests {
 
     fn edit(file: &str, value: Option<&str>) -> Result<String, FileError> {
         let value = value.map(toml::Value::from);
-        with_device_setting(file.as_bytes(), "pump", "rest", value.as_ref())
+        with_device_setting(
+            file.as_bytes(),
+            Sections(&[&crate::Devices]),
+            "pump",
+            "rest",
+            value.as_ref(),
+        )
     }
 
     #[test]

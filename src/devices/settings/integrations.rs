@@ -4,23 +4,24 @@
 use std::net::{IpAddr, SocketAddr};
 
 use solder_base::input;
+use solder_config::{ConfigError, SettingsReader, parse_listen_address};
 use solder_device_runtime::mqtt::{Broker, Tls};
 use solder_device_runtime::pigpio::PigpioSettings;
 
-use crate::error::{ConfigError, ValueError};
-use crate::reader::SettingsReader;
-use crate::services::parse_listen_address;
+use super::error::DeviceValueError;
 
 const PIGPIO_PORT: u16 = 8888;
 const MQTT_PORT: u16 = 1883;
 const MQTTS_PORT: u16 = 8883;
 
 /// Parses the listen addresses and options for pigpiod's protocol.
-pub(crate) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<PigpioSettings, ConfigError> {
+pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<PigpioSettings, ConfigError> {
     let mut listen = Vec::new();
     for item in reader.list("pigpio") {
         let Some(listener) = parse_pigpio_listener(&item) else {
-            return Err(reader.error("pigpio", ValueError::InvalidPigpioAddress { text: item }));
+            return Err(
+                reader.error("pigpio", DeviceValueError::InvalidPigpioAddress { text: item })
+            );
         };
         listen.push(listener);
     }
@@ -28,7 +29,9 @@ pub(crate) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<PigpioSettings, 
     let mut allow: Vec<IpAddr> = Vec::new();
     for item in reader.list("pigpio-allow") {
         let Ok(address) = item.parse() else {
-            return Err(reader.error("pigpio-allow", ValueError::InvalidIpAddress { text: item }));
+            return Err(
+                reader.error("pigpio-allow", DeviceValueError::InvalidIpAddress { text: item })
+            );
         };
         allow.push(address);
     }
@@ -36,7 +39,7 @@ pub(crate) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<PigpioSettings, 
     // The protocol has no authentication, so a listener on the network needs a list of clients.
     for &(address, _) in &listen {
         if allow.is_empty() && !address.ip().is_loopback() {
-            return Err(reader.error("pigpio", ValueError::PigpioExposed { address }));
+            return Err(reader.error("pigpio", DeviceValueError::PigpioExposed { address }));
         }
     }
 
@@ -58,7 +61,7 @@ fn parse_pigpio_listener(text: &str) -> Option<(SocketAddr, Option<String>)> {
 }
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
-pub(crate) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, ConfigError> {
+pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, ConfigError> {
     let text = reader.text("mqtt");
     let ca = reader.optional_path("mqtt-ca")?;
     if text.is_empty() {
@@ -68,10 +71,12 @@ pub(crate) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
     let (scheme, authority) = text.split_once("://").unwrap_or(("mqtt", &text));
     let tls = match (scheme.to_ascii_lowercase().as_str(), ca) {
         ("mqtt", None) => Tls::Off,
-        ("mqtt", Some(_)) => return Err(reader.error("mqtt-ca", ValueError::MqttCaWithoutTls)),
+        ("mqtt", Some(_)) => {
+            return Err(reader.error("mqtt-ca", DeviceValueError::MqttCaWithoutTls));
+        }
         ("mqtts", None) => Tls::SystemCas,
         ("mqtts", Some(file)) => Tls::Ca(file),
-        _ => return Err(reader.error("mqtt", ValueError::InvalidMqttScheme)),
+        _ => return Err(reader.error("mqtt", DeviceValueError::InvalidMqttScheme)),
     };
     let broker = parse_broker(authority, tls).map_err(|error| reader.error("mqtt", error))?;
 
@@ -80,7 +85,7 @@ pub(crate) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
 }
 
 /// Parses `[USER[:PASSWORD]@]HOST[:PORT]`.
-fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, ValueError> {
+fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, DeviceValueError> {
     let (user, address) = match authority.rsplit_once('@') {
         Some((credentials, address)) => {
             let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
@@ -94,7 +99,7 @@ fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, ValueError> {
     let (host, port) = match address.rsplit_once(':') {
         // A colon inside an IPv6 address does not start the port.
         Some((host, port)) if !port.ends_with(']') => {
-            let port = port.parse().map_err(|_| ValueError::InvalidMqttPort)?;
+            let port = port.parse().map_err(|_| DeviceValueError::InvalidMqttPort)?;
             (host, port)
         }
         _ => (address, default_port),
@@ -102,7 +107,7 @@ fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, ValueError> {
 
     let host = host.trim_matches(['[', ']']).to_owned();
     if host.is_empty() {
-        return Err(ValueError::NoMqttHost);
+        return Err(DeviceValueError::NoMqttHost);
     }
     Ok(Broker { host, port, user, tls })
 }

@@ -5,45 +5,45 @@
 
 mod check_report;
 mod data_dir;
-mod device_errors;
-mod devices;
 mod drop_ins;
 mod errors;
 mod etcd_dialect;
-mod integrations;
+mod keys;
 mod profiles;
-mod services;
 mod sources;
-mod topics;
 mod values;
-mod virtual_devices;
 mod writers;
 mod yaml;
 
 use std::ffi::OsString;
 use std::fs;
 
-use clap::Parser;
-use solder_config::{DiskSpace, Flags, HostInfo, Settings};
+use clap::Command;
+use solder_config::{DiskSpace, Flags, HostInfo, Sections, Settings};
 use tempfile::TempDir;
 
-#[derive(Parser)]
-struct CommandLine {
-    #[command(flatten)]
-    flags: Flags,
+/// Returns the sections of `solder`.
+pub(crate) fn sections() -> Sections {
+    Sections(crate::program::SOLDER.settings)
+}
+
+fn parser() -> Command {
+    Flags::add_to(Command::new("solder"), sections())
 }
 
 /// Parses the flags of `solder serve`. The line is split at spaces, and quotes are kept.
-fn parse_flags(line: &str) -> Flags {
+pub(crate) fn parse_flags(line: &str) -> Flags {
     let words = ["solder", "serve"].into_iter().chain(line.split_whitespace());
-    let mut words = solder_config::normalize_args(words.map(OsString::from));
-    // `normalize_args` needs the subcommand, but `CommandLine` has none.
+    let mut words = solder_config::normalize_args(words.map(OsString::from), sections());
+    // `normalize_args` needs the subcommand, but this parser has none.
     words.remove(1);
-    CommandLine::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).flags
+
+    let matches = parser().try_get_matches_from(words);
+    Flags::from_matches(&matches.unwrap_or_else(|error| panic!("{line}: {error}")), sections())
 }
 
 /// Describes a Raspberry Pi 4 whose working directory is `/srv`, with no environment variables.
-fn fake_host() -> HostInfo {
+pub(crate) fn fake_host() -> HostInfo {
     fake_host_with_env("")
 }
 
@@ -56,6 +56,7 @@ fn fake_host_with_env(variables: &str) -> HostInfo {
     }
 
     HostInfo {
+        sections: sections(),
         environment: environment.into_iter().collect(),
         current_dir: "/srv".into(),
         hostname: "board".into(),
@@ -73,51 +74,51 @@ fn resolve(line: &str, host: &HostInfo) -> Result<Settings, String> {
 }
 
 /// Returns the settings for valid flags, without any environment variables.
-fn settings_for_flags(line: &str) -> Settings {
+pub(crate) fn settings_for_flags(line: &str) -> Settings {
     resolve(line, &fake_host()).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 /// Returns the error message for invalid flags.
-fn error_for_flags(line: &str) -> String {
+pub(crate) fn error_for_flags(line: &str) -> String {
     resolve(line, &fake_host()).expect_err(line)
 }
 
 /// Returns what `solder check-config` prints for valid flags.
-fn check_config_report(line: &str) -> String {
+pub(crate) fn check_config_report(line: &str) -> String {
     solder_config::check(&parse_flags(line), &fake_host())
         .unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 /// A file called `solder.toml` in a temporary directory.
-struct ConfigFile {
+pub(crate) struct ConfigFile {
     dir: TempDir,
 }
 
 impl ConfigFile {
-    fn new(content: impl AsRef<[u8]>) -> ConfigFile {
+    pub(crate) fn new(content: impl AsRef<[u8]>) -> ConfigFile {
         let file = ConfigFile { dir: TempDir::new().unwrap() };
         fs::write(file.path(), content).unwrap();
         file
     }
 
-    fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         self.dir.path().join("solder.toml").display().to_string()
     }
 
     /// Returns the flag that selects this file.
-    fn flag(&self) -> String {
+    pub(crate) fn flag(&self) -> String {
         format!("--config-file {}", self.path())
     }
 
-    fn settings(&self) -> Settings {
+    pub(crate) fn settings(&self) -> Settings {
         settings_for_flags(&self.flag())
     }
 
-    fn error(&self) -> String {
+    pub(crate) fn error(&self) -> String {
         error_for_flags(&self.flag())
     }
 
-    fn report(&self) -> String {
+    pub(crate) fn report(&self) -> String {
         check_config_report(&self.flag())
     }
 }

@@ -5,9 +5,10 @@
 //! another board.
 
 use solder_device_runtime::mqtt::Tls;
+use solder_devices::settings::{DeviceExtras, HasDevices as _};
 use test_support::{assert_contains, golden};
 
-use super::{check_config_report, error_for_flags, settings_for_flags};
+use crate::config::{check_config_report, error_for_flags, settings_for_flags};
 
 #[test]
 fn parses_pigpio_addresses() {
@@ -18,10 +19,10 @@ fn parses_pigpio_addresses() {
         ("--pigpio 0.0.0.0:8888 --pigpio-allow 10.0.0.7", "0.0.0.0:8888"),
     ] {
         let settings = settings_for_flags(args);
-        assert!(settings.devices.is_some(), "{args} should turn on GPIO");
+        assert!(settings.devices().is_some(), "{args} should turn on GPIO");
 
         let mut listeners = Vec::new();
-        for (address, board) in settings.integrations.pigpio.listen {
+        for (address, board) in &DeviceExtras::of(&settings).pigpio.listen {
             listeners.push(match board {
                 Some(board) => format!("{address}={board}"),
                 None => address.to_string(),
@@ -52,7 +53,7 @@ fn parses_the_host_port_and_tls_of_an_mqtt_url() {
             Tls::Ca("/etc/solder/broker-ca.crt".into()),
         ),
     ] {
-        let broker = settings_for_flags(args).integrations.mqtt.unwrap();
+        let broker = DeviceExtras::of(&settings_for_flags(args)).mqtt.clone().unwrap();
         assert_eq!(broker.host, host, "{args}");
         assert_eq!(broker.port, port, "{args}");
         assert_eq!(broker.tls, tls, "{args}");
@@ -61,11 +62,15 @@ fn parses_the_host_port_and_tls_of_an_mqtt_url() {
 
 #[test]
 fn parses_the_credentials_of_an_mqtt_url() {
-    let anonymous = settings_for_flags("--mqtt mqtt://10.0.0.5").integrations.mqtt.unwrap();
+    let anonymous =
+        DeviceExtras::of(&settings_for_flags("--mqtt mqtt://10.0.0.5")).mqtt.clone().unwrap();
     assert_eq!(anonymous.user, None);
 
     let settings = settings_for_flags("--mqtt mqtt://house:se:cr@et@broker.local:1884/");
-    assert_eq!(settings.integrations.mqtt.unwrap().user, Some(("house".into(), "se:cr@et".into())));
+    assert_eq!(
+        DeviceExtras::of(&settings).mqtt.clone().unwrap().user,
+        Some(("house".into(), "se:cr@et".into()))
+    );
 }
 
 #[test]

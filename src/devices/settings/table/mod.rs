@@ -23,10 +23,15 @@ mod voltage;
 
 use std::time::Duration;
 
-use solder_base::input;
+use solder_base::input::{self, DurationError};
 use solder_base::types::scaled_timeout;
+use solder_config::{
+    Cause, ConfigError, FileEntry, Hint, SettingsReader, Table, invalid_choice, parse_bool,
+};
 use solder_device_logic::controller::{CounterSpec, Role};
-use solder_device_logic::{DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError};
+use solder_device_logic::{
+    ActionError, DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError,
+};
 use solder_device_runtime::mqtt::{classes, units_of};
 use solder_device_runtime::{
     Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, PwmTarget, SensorConfig, SensorSource,
@@ -36,10 +41,8 @@ use solder_programs::Program;
 
 use self::topic::{TOPIC_KEYS, TopicTableError};
 use self::virtual_device::{NUMBER_KEYS, NumberTableError, SWITCH_KEYS};
-use crate::error::{ConfigError, ValueError};
-use crate::file::{FileEntry, Section};
-use crate::reader::{invalid_choice, parse_bool};
-use crate::suggest::Hint;
+use super::TABLES;
+use super::error::DeviceValueError;
 
 /// A kind of device.
 struct Kind {
@@ -47,7 +50,7 @@ struct Kind {
     key: &'static str,
     /// The groups of other keys that it allows.
     groups: &'static [&'static [&'static str]],
-    parse: fn(&Section) -> Result<DeviceConfig, ConfigError>,
+    parse: fn(&DeviceTable) -> Result<DeviceConfig, ConfigError>,
 }
 
 impl Kind {
@@ -172,7 +175,7 @@ enum Restore {
 
 /// What is wrong with the table of a device.
 #[derive(Debug, thiserror::Error)]
-pub enum DeviceTableError {
+pub(crate) enum DeviceTableError {
     #[error(transparent)]
     Name(NameError),
     #[error(
@@ -181,7 +184,7 @@ pub enum DeviceTableError {
     )]
     DuplicateName { name: String },
     #[error("{key}: {source}")]
-    InvalidValue { key: &'static str, source: Box<ValueError> },
+    InvalidValue { key: &'static str, source: Cause },
     #[error("unknown key `{key}`{hint}")]
     UnknownKey { key: String, hint: Hint },
     #[error("`line` is missing. Example: line = \"GPIO17\"")]
@@ -246,22 +249,31 @@ pub fn device_keys() -> Vec<&'static str> {
     keys
 }
 
-/// Returns the device's name and configuration.
-pub(crate) fn parse(section: &Section<'_>) -> Result<(String, DeviceConfig), ConfigError> {
-    let name = validate_name(section.name)
-        .map_err(|error| section.error(DeviceTableError::Name(error)))?;
+/// The table of one device.
+#[derive(derive_more::Deref)]
+pub(super) struct DeviceTable<'a>(Table<'a>);
 
-    let mut device = section.device()?;
-    if let Some(class) = section.class(&device)? {
+/// Returns the tables of all devices, ordered by file and then by name.
+pub(super) fn all<'a>(reader: &SettingsReader<'a>) -> Vec<DeviceTable<'a>> {
+    reader.tables(&TABLES).into_iter().map(DeviceTable).collect()
+}
+
+/// Returns the device's name and configuration.
+pub(super) fn parse(table: &DeviceTable<'_>) -> Result<(String, DeviceConfig), ConfigError> {
+    let name =
+        validate_name(table.name).map_err(|error| table.error(DeviceTableError::Name(error)))?;
+
+    let mut device = table.device()?;
+    if let Some(class) = table.class(&device)? {
         device.class = class.to_owned();
     }
     Ok((name, device))
 }
 
 /// Reads single values.
-impl Section<'_> {
+impl DeviceTable<'_> {
     /// Parses the value of `key` with `read`. Returns `None` if the key is absent.
-    fn get<T, E: Into<ValueError>>(
+    fn get<T, E: Into<Cause>>(
         &self,
         key: &'static str,
         read: impl Fn(&str) -> Result<T, E>,
@@ -271,7 +283,7 @@ impl Section<'_> {
         match read(&entry.text) {
             Ok(value) => Ok(Some(value)),
             Err(error) => {
-                let source = Box::new(error.into());
+                let source = error.into();
                 Err(self.error_at(Some(entry), DeviceTableError::InvalidValue { key, source }))
             }
         }
@@ -316,7 +328,7 @@ impl Section<'_> {
 }
 
 /// Builds a device from the values.
-impl Section<'_> {
+impl DeviceTable<'_> {
     /// Determines the kind of device, rejects keys that this kind does not allow, and parses the
     /// table.
     fn device(&self) -> Result<DeviceConfig, ConfigError> {
@@ -383,7 +395,7 @@ impl Section<'_> {
         // A table without settings has one placeholder entry, whose key is empty.
         for entry in self.entries.iter().filter(|entry| !entry.is_placeholder()) {
             if !allowed.iter().chain(&["virtual"]).any(|key| key.eq_ignore_ascii_case(&entry.key)) {
-                return Err(self.unknown_key(entry, Hint::for_table_key(&entry.key, allowed)));
+                return Err(self.unknown_key(entry, self.hint(&entry.key, allowed)));
             }
         }
         Ok(())
@@ -615,7 +627,7 @@ impl Section<'_> {
     }
 
     /// Returns `None` for `hold`, which means that the output has no failsafe level.
-    fn failsafe_level(&self, text: &str) -> Result<Option<Level>, ValueError> {
+    fn failsafe_level(&self, text: &str) -> Result<Option<Level>, ActionError> {
         if input::unquote(text).eq_ignore_ascii_case("hold") {
             return Ok(None);
         }
@@ -635,16 +647,16 @@ impl Section<'_> {
 }
 
 /// Parses a finite number. Accepts the typographic minus sign too.
-fn parse_number(text: &str) -> Result<f64, ValueError> {
+fn parse_number(text: &str) -> Result<f64, DeviceValueError> {
     match input::unquote(text).replace('−', "-").parse::<f64>() {
         Ok(number) if number.is_finite() => Ok(number),
-        _ => Err(ValueError::NotANumber { text: text.into() }),
+        _ => Err(DeviceValueError::NotANumber { text: text.into() }),
     }
 }
 
 /// Parses a chip and channel such as `pwmchip0:1`, or a line with hardware PWM such as `GPIO18`.
-fn parse_pwm_target(text: &str) -> Result<PwmTarget, ValueError> {
-    let invalid = || ValueError::InvalidPwmChannel { text: text.into() };
+fn parse_pwm_target(text: &str) -> Result<PwmTarget, DeviceValueError> {
+    let invalid = || DeviceValueError::InvalidPwmChannel { text: text.into() };
     if let Some((chip, channel)) = input::unquote(text).rsplit_once(':') {
         let channel = channel.parse().map_err(|_| invalid())?;
         return Ok(PwmTarget::Channel { chip: chip.to_owned(), channel });
@@ -658,7 +670,7 @@ fn parse_pwm_target(text: &str) -> Result<PwmTarget, ValueError> {
 }
 
 /// Returns `None` for `never`.
-fn parse_failsafe_delay(text: &str) -> Result<Option<Duration>, ValueError> {
+fn parse_failsafe_delay(text: &str) -> Result<Option<Duration>, DurationError> {
     if input::unquote(text).eq_ignore_ascii_case("never") {
         return Ok(None);
     }

@@ -1,0 +1,46 @@
+//! Switches off the outputs that a start of the service leaves behind, for `solder copy-config`.
+
+use solder_cli::print_notice;
+use solder_config::ProgramSettings;
+use solder_device_runtime::{Marker, retire_programs};
+
+use crate::server::abandoned_outputs;
+use crate::settings::HasDevices as _;
+
+/// Drives the outputs that `new` removes or redefines to their safe level, if they may still be on.
+/// Leaves out the devices that `skipped` defines in the same way.
+pub(super) fn retire_outputs(
+    old: &ProgramSettings,
+    new: &ProgramSettings,
+    skipped: Option<&ProgramSettings>,
+) {
+    // The socket leads to the systemd unit that runs device programs. Without it, they would be
+    // children of this process, and run as root.
+    let Some(mut devices) = old.devices().filter(|old| old.command_socket.is_some()).cloned()
+    else {
+        return;
+    };
+    if let Some(skipped) = skipped.and_then(|skipped| skipped.devices()) {
+        devices.devices.retain(|name, device| skipped.devices.get(name) != Some(device));
+    }
+
+    let results = retire_programs(&devices, new.devices(), &old.data_dir);
+    for (name, result) in results {
+        // The server takes over a redefined output, and reports its failures.
+        let successor = new.devices().and_then(|new| new.devices.get(&name));
+        if result.is_err()
+            && successor.is_none()
+            && let Err(error) = abandoned_outputs::record(&name)
+                .and_then(|()| Marker::left_on(&old.data_dir, &name).set(false))
+        {
+            errln!("Warning: cannot move {name} to {}: {error}", abandoned_outputs::FILE);
+        }
+
+        match result {
+            Ok(level) => print_notice(format_args!("{name} is {level}")),
+            Err(error) => {
+                errln!("Warning: {name} was removed or redefined, and may still be on: {error}")
+            }
+        }
+    }
+}
