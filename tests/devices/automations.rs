@@ -70,7 +70,7 @@ fn rejects_invalid_automations() {
 
 #[test]
 #[ignore = "slow"]
-fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
+fn accepts_automations_for_an_offline_board_with_an_old_list() {
     let board = start_board();
 
     // Each board describes itself in the key `devices/BOARD`. Fake the board `old` with a copy of
@@ -79,15 +79,16 @@ fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
     record.as_object_mut().unwrap().remove("protocol");
     board.cli.ok(["put", "devices/old", &record.to_string()]);
 
-    assert_rejected(&board, "wire hall/temp old/lamp --below 1 --until 2");
-    assert_rejected(&board, "wire old/button hall/lamp --toggle --on long-press");
-    assert_rejected(&board, "wire hall/button old/lamp --toggle --on change");
-    assert_rejected(&board, "schedule old/lamp --from 1 --to 2");
-
-    // The output's board runs an automation. So an old board can supply a reading, and a plain
-    // toggle wire needs no new feature.
-    board.cli.ok("gpio wire old/temp hall/lamp --below 1 --until 2");
-    board.cli.ok("gpio wire hall/button old/lamp --toggle");
+    for args in [
+        "wire hall/temp old/lamp --below 1 --until 2",
+        "wire old/button hall/lamp --toggle --on long-press",
+        "wire hall/button old/lamp --toggle --on change",
+        "schedule old/lamp --from 1 --to 2",
+        "wire old/temp hall/lamp --below 1 --until 2",
+        "set old/lamp off --keep --when-back",
+    ] {
+        board.cli.ok(format!("gpio {args}"));
+    }
 }
 
 #[test]

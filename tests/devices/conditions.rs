@@ -97,21 +97,6 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
 
 #[test]
 #[ignore = "slow"]
-fn a_limit_on_a_board_with_an_older_version_is_an_error() {
-    let board = start_board();
-
-    // Fake the board `old` with a copy of hall's record. Limits need version 4 of the device
-    // protocol.
-    let mut record = board.board_record("hall");
-    record["protocol"] = 3.into();
-    board.cli.ok(["put", "devices/old", &record.to_string()]);
-    board.cli.ok("put devices/old/heater/limit 'hall/floor below 28 until 30'");
-
-    wait_for_condition(&board, "error", "limit-ignored", "old/heater");
-}
-
-#[test]
-#[ignore = "slow"]
 fn overrides_and_uncombined_rules_are_notices() {
     let board = start_board();
     board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");

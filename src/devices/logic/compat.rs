@@ -1,48 +1,15 @@
 //! Reads the board lists and reports that older versions have left in the store.
 //!
-//! A board's list stays until the board runs again, which can be days after the other boards were
-//! upgraded. Until then, nothing shows that the board has been upgraded too. So the field
-//! `protocol` of its [`BoardList`] decides what it may be given.
+//! A board's list stays until the board runs again. The board then has a current version, so an old
+//! list does not limit what the board may be given. It only lacks some facts.
 //!
 //! *Early 0.2.0* is the first of the two releases with that version number.
 
-use super::{Automation, BoardList, Form, Gesture, ListedLine, Priority, Report, Trigger};
+use super::{BoardList, ListedLine, Priority, Report};
 
-/// What a board with an old list might ignore. It is displayed as the CLI names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Copy)]
 pub enum Feature {
-    #[display("limits")]
-    Limits,
-    #[display("--keep or auto")]
     Overrides,
-    /// The output's board resolves a toggle.
-    #[display("toggle")]
-    Toggles,
-    /// Combine modes, and every automation but a plain wire from an input.
-    #[display("rules")]
-    Rules,
-}
-
-impl Feature {
-    /// Returns the first [`BoardList::PROTOCOL`] with all of this feature.
-    pub(super) fn first_protocol(self) -> u64 {
-        match self {
-            Feature::Limits | Feature::Overrides => 4,
-            Feature::Toggles => 5,
-            Feature::Rules => 6,
-        }
-    }
-}
-
-impl Automation {
-    /// Tells whether this is a wire that even a board without a `protocol` can run.
-    pub(super) fn is_plain_wire(&self) -> bool {
-        let Form::Wire(wire) = &self.form else { return false };
-        !matches!(wire.trigger, Trigger::Set(_))
-            && wire.gesture == Gesture::Press
-            && wire.if_unknown.is_none()
-            && self.gates.is_empty()
-    }
 }
 
 impl Report {
@@ -90,18 +57,13 @@ impl BoardList {
     }
 
     /// Boards of early 0.2.0 and older execute commands without claiming them.
-    pub fn claims_commands(&self) -> bool {
+    pub(crate) fn claims_commands(&self) -> bool {
         self.protocol >= 1
     }
 
     /// Boards before version 0.4.0 do not list `active_low`.
     pub(crate) fn has_polarities(&self) -> bool {
         self.protocol >= 6
-    }
-
-    /// Boards before version 0.3.0 publish nothing while the store is full.
-    pub fn reports_when_full(&self) -> bool {
-        self.protocol >= 3
     }
 }
 

@@ -9,7 +9,7 @@ use super::report::is_zero;
 use super::rule::RULES_MAX;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
-    Automation, BoardList, Combine, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
+    Automation, BoardList, Combine, DeviceKind, DeviceName, DeviceRegistry, DeviceState,
     FeedbackIndex, Form, KeyPart, Level, Limit, ListedLine, NumberRange, PendingLevel, WiringError,
 };
 
@@ -49,7 +49,7 @@ pub struct BoardOverview {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     pub lines: Vec<ListedLine>,
-    /// See `BoardList::PROTOCOL`.
+    /// The board's `BoardList::PROTOCOL`. An older `solder` command checks it.
     pub protocol: u64,
     /// The board has the setting `location`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -57,12 +57,6 @@ pub struct BoardOverview {
     /// The sensors that the board's kernel provides.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sensors: Vec<String>,
-}
-
-impl BoardOverview {
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.protocol >= feature.first_protocol()
-    }
 }
 
 impl DeviceRegistry {
@@ -121,7 +115,6 @@ impl Overview {
             return Ok(());
         }
 
-        self.check_boards(output, part, automation)?;
         WiringCheck { inventory: self, output }.automation(
             part,
             automation,
@@ -137,38 +130,6 @@ impl Overview {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Checks that no board would ignore its part of an automation.
-    fn check_boards(
-        &self,
-        output: &DeviceName,
-        part: &KeyPart,
-        automation: &Automation,
-    ) -> Result<(), WiringError> {
-        let (Some(input), Form::Wire(wire)) = (part.input(), &automation.form) else {
-            return self.require(output, Feature::Rules);
-        };
-
-        let is_from_output = self.kind(input) == Some(DeviceKind::Output);
-        if is_from_output || !automation.is_plain_wire() {
-            self.require(output, Feature::Rules)?;
-        }
-
-        // The input's board times the gestures, and counts the presses of an output.
-        if wire.gesture.counter_index().is_some() || (is_from_output && wire.trigger.is_command()) {
-            self.require(input, Feature::Rules)?;
-        }
-        Ok(())
-    }
-
-    /// Checks that the board of a device supports a feature. Other checks reject an unknown device.
-    fn require(&self, device: &DeviceName, feature: Feature) -> Result<(), WiringError> {
-        let board = self.boards.get(&device.board);
-        if self.kind(device).is_some() && !board.is_some_and(|board| board.supports(feature)) {
-            return Err(WiringError::Unsupported { board: device.board.clone(), feature });
-        }
-        Ok(())
     }
 
     /// `DependsOnMode` is the last of all checks, so it means that nothing else is wrong.
@@ -253,8 +214,7 @@ impl Overview {
         Ok(())
     }
 
-    /// Checks that the devices of a limit exist and fit it, and that the output's board enforces
-    /// it.
+    /// Checks that the devices of a limit exist and fit it.
     pub(super) fn check_limit(
         &self,
         output: &DeviceName,
@@ -273,7 +233,6 @@ impl Overview {
         output: &DeviceName,
         limit: &Limit,
     ) -> Result<(), WiringError> {
-        self.require(output, Feature::Limits)?;
         WiringCheck { inventory: self, output }.limit(limit)?;
         self.check_feedback(feedback, output, &KeyPart::Limit, &limit.to_string())
     }
@@ -289,10 +248,10 @@ impl Overview {
         feedback.check(state, (output, part, value))
     }
 
-    /// Checks that the device is an output whose board can combine rules.
+    /// Checks that the device is an output.
     pub fn check_combine(&self, output: &DeviceName) -> Result<(), WiringError> {
         WiringCheck { inventory: self, output }.output_kind()?;
-        self.require(output, Feature::Rules)
+        Ok(())
     }
 
     fn stored_automation(&self, output: &DeviceName, part: &KeyPart) -> Option<Automation> {

@@ -168,7 +168,8 @@ pub struct BoardList {
 }
 
 impl BoardList {
-    /// The feature level of this version. Each level includes the earlier ones:
+    /// The feature level of this version. Older boards and commands use it to decide what a board may
+    /// be given. Each level includes the earlier ones:
     ///
     /// 1. The board claims and answers commands, and supports timed commands, pulses and
     ///    `if-unknown`.

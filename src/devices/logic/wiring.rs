@@ -9,8 +9,8 @@ use super::cycles::Cycles;
 use super::gate::GATES_MAX;
 use super::rule::{BOARD_RULES_MAX, RULES_MAX};
 use super::{
-    Automation, Combine, DeviceKind, DeviceName, DeviceState, Feature, Form, Gate, KeyPart, Level,
-    Limit, NumberRange, Test, Window,
+    Automation, Combine, DeviceKind, DeviceName, DeviceState, Form, Gate, KeyPart, Level, Limit,
+    NumberRange, Test, Window,
 };
 
 /// Why a rule, a limit or a command does not fit.
@@ -100,11 +100,6 @@ pub enum WiringError {
          one board is {BOARD_RULES_MAX}. Remove some first"
     )]
     TooManyBoardRules { board: String, count: usize },
-    #[error(
-        "{board} last ran an older version of Solder, so it cannot be given {feature}. Upgrade it, \
-         and start it"
-    )]
-    Unsupported { board: String, feature: Feature },
     #[error(
         "{board} needs its location for sunrise and sunset. Add for example location = \
          \"52.52, 13.40\" to its config file, and run `sudo solder reload` there"

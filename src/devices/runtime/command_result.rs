@@ -72,16 +72,6 @@ pub enum Rejection {
     Busy,
     #[error("this cluster has no board {board}")]
     NoSuchBoard { board: String },
-    #[error(
-        "{board} runs an older version of Solder, which does not support timed commands or pulses. \
-         Upgrade it first"
-    )]
-    TimersUnsupported { board: String },
-    #[error(
-        "{board} runs an older version of Solder, which does not support --keep or auto. Upgrade \
-         it first"
-    )]
-    OverridesUnsupported { board: String },
     #[error("a pulse cannot wait for an offline board. Remove --when-back")]
     PulseCannotWait,
     #[error("a number with `max-age` cannot wait for an offline board. Remove --when-back")]

@@ -12,8 +12,7 @@
 //!
 //! With `--prune`, an import also deletes the keys below the file's prefix that the file lacks.
 
-use serde_json::{Value, json};
-use test_support::{Server, assert_contains, golden, wait};
+use test_support::{Server, assert_contains, wait};
 
 use super::{
     Changes, ImportResult, NO_CHANGES, empty_export_file, export_file, numbered_entries,
@@ -258,22 +257,6 @@ fn checks_for_cycles_with_the_stored_wires_that_remain() {
     // Pruning deletes the stored wire, so no cycle remains.
     let result = import_devices_with_flags(&server, &reverse_wire, "--prune");
     result.assert_changes(Changes { created: 1, updated: 0, deleted: 1 });
-}
-
-#[test]
-fn rejects_a_limit_for_a_board_that_would_ignore_it() {
-    let server = start_with_devices();
-    // Pretend that there is a board `shed`, whose version does not support limits. Each board
-    // publishes the version of its device protocol in `devices/BOARD`, and version 3 is too old.
-    let description = stored_value(&server, "devices/home").unwrap();
-    let mut description: Value = serde_json::from_str(&description).unwrap();
-    description["protocol"] = json!(3);
-    server.cli().ok(["put", "devices/shed", &description.to_string()]);
-
-    let limit = [("devices/shed/heater/limit", "home/window off")];
-    let result = import_devices_with_flags(&server, &limit, ALLOW_MISSING);
-
-    golden::assert_message("error", result.assert_error("invalid-input"));
 }
 
 /// An access token that is restricted to a prefix may change wires and schedules, but not limits.

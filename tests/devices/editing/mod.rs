@@ -4,9 +4,9 @@
 //! A *wire* makes one device switch an output. A *limit* keeps an output off unless its conditions
 //! hold.
 
-mod conversion;
 mod cycles;
 mod limits;
+mod modes;
 mod named_rules;
 mod overrides;
 mod repeats;

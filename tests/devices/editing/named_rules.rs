@@ -90,7 +90,6 @@ fn points_out_doubtful_conditions() {
 fn rejects_invalid_rules() {
     let board = start_board();
     let mut record = board.board_record("house");
-    record["protocol"] = json!(4);
     record["devices"] = json!({"boiler": record["devices"]["heater"]});
     board.cli.ok(["put", "devices/old", &record.to_string()]);
 
@@ -106,7 +105,6 @@ fn rejects_invalid_rules() {
         "lamp day --while 'boiler on'",
         "lamp day --while 'temp below 20 until 19'",
         "window day --while 'lamp on'",
-        "old/boiler day --while 'window on'",
     ] {
         assert_rejected(&board, &format!("gpio rule {args}"));
     }

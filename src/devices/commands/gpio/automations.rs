@@ -139,7 +139,7 @@ impl Entry<'_> {
     pub(super) fn status(&self, overview: &Overview) -> String {
         let Some(state) = self.state else { return ORPHAN_STATUS.to_owned() };
         match &self.part {
-            KeyPart::Limit => limit::status(self.output, state, overview),
+            KeyPart::Limit => limit::status(state),
             KeyPart::Combine => String::new(),
             part => {
                 let status =

@@ -1,15 +1,16 @@
 //! `gpio combine`: chooses how an output merges the levels that its rules want.
 //!
 //! Solder cannot guess the mode. A second threshold may mean "or this room", or "but not above
-//! this". So the commands that add a rule use this module to ask, or to warn. An output with
+//! this". So the commands that add a rule use this module to ask, or to explain. An output with
 //! named rules needs no choice, because it always has the mode `any`.
 
 use clap::Args;
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session, prompt};
 use solder_device_logic::{
-    Combine, DeviceName, DeviceState, Feature, KeyPart, OutputKey, Overview,
+    Automation, Combine, DeviceName, DeviceState, KeyPart, OutputKey, Overview,
 };
+use solder_process::terminal::escape_line;
 use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::{lookup, output_key, output_state, rejected, requests};
@@ -96,46 +97,8 @@ fn meaning(mode: Combine) -> &'static str {
     }
 }
 
-pub(super) fn supports_named_rules(output: &DeviceName, overview: &Overview) -> bool {
-    overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::Rules))
-}
-
-/// Says what the other rules do under `all` or `latest`, now that the rule in `key` is withdrawn.
-/// `paused` is its new value, or `None` if it was removed.
-pub(super) fn explain_withdrawal(key: &OutputKey, paused: Option<&str>, overview: &Overview) {
-    let output = &key.output;
-    let Ok(mode) = output_state(output, overview).map(DeviceState::mode) else { return };
-    let Some(after) = key.state_after(paused, overview) else { return };
-    let active = after.active_automations().filter(|(_, rule)| !rule.is_button()).count();
-    if mode == Combine::Any || active == 0 {
-        return;
-    }
-
-    let has_inactive = active < after.unnamed_rule_count() + after.rules.len();
-    let start = format!("{output} combines its rules with `{mode}`");
-    if !supports_named_rules(output, overview) {
-        errln!(
-            "Warning: {start}, and its board runs an older version of Solder, so the other rules \
-             may switch it on now. To keep it off, run `solder gpio set {} off --keep`.",
-            quote(output)
-        );
-    } else if mode == Combine::All && has_inactive {
-        errln!("Note: {start}, so no rule switches it on while one is paused or invalid.");
-    } else {
-        errln!(
-            "Warning: {start}, so the other rules can switch it on without this one: at their next \
-             change, or within an hour if one is a threshold."
-        );
-    }
-}
-
-/// Asks the user for a mode. Returns `None` if the reply is empty, if there is no terminal, or if
-/// an older version leaves no choice.
-pub(super) fn ask(output: &DeviceName, overview: &Overview) -> CliResult<Option<Combine>> {
-    if overview.check_combine(output).is_err() {
-        return Ok(None);
-    }
-
+/// Asks the user for a mode. Returns `None` if the reply is empty, or if there is no terminal.
+pub(super) fn ask(output: &DeviceName) -> CliResult<Option<Combine>> {
     let mut lines = vec![format!("{output} will have a threshold and another rule.")];
     for mode in [Combine::Any, Combine::All, Combine::Latest] {
         lines.push(format!("  {:<8}{}", mode.to_string(), meaning(mode)));
@@ -157,39 +120,39 @@ pub(super) fn ask(output: &DeviceName, overview: &Overview) -> CliResult<Option<
     }
 }
 
-/// Explains `latest` if the new rule in `key` makes the output depend on that default. Without a
-/// threshold it is often what the user wants, so there is no prompt.
-pub(super) fn note_default_mode(key: &OutputKey, value: &str, overview: &Overview) {
-    let output = &key.output;
-    let Some(state) = key.state_after(Some(value), overview) else { return };
+/// Lists the automations that remain after `key` has changed to `value`, if the output's level
+/// depends on how they combine.
+pub(super) fn note_mode(key: &OutputKey, value: Option<&str>, overview: &Overview) {
+    let Some(state) = key.state_after(value, overview) else { return };
+    let Some(mode) = state.conflicting_mode() else { return };
 
-    let depends_on_default = state.combine.is_none() && state.conflicting_mode().is_some();
-    if depends_on_default && !state.momentary && overview.check_combine(output).is_ok() {
-        errln!(
-            "Note: {output} has several rules, and {}. To keep it {}, run `solder gpio combine {} \
-             any`.",
-            meaning(Combine::Latest),
-            meaning(Combine::Any),
-            quote(output)
-        );
-    }
+    errln!(
+        "Note: {} combines these automations with `{mode}` ({}):\n{}\nTo change that, use `solder \
+         gpio combine`. For a safety cutoff, use `solder gpio limit`.",
+        key.output,
+        meaning(mode),
+        list_automations(&state)
+    );
 }
 
-/// Warns that the output's rules compete.
-pub(super) fn warn(output: &DeviceName, overview: &Overview) {
-    errln!(
-        "Warning: {output} has a threshold and another rule. Unless you choose how they combine, \
-         the latest change wins."
-    );
-    match overview.check_combine(output) {
-        Ok(()) if supports_named_rules(output, overview) => errln!(
-            "Replace them with `solder gpio rule`: the output is then on while any rule wants it. \
-             For a safety cutoff, use `solder gpio limit`."
-        ),
-        Ok(()) => errln!(
-            "Run `solder gpio combine {output} any` (or all, or latest). For a safety cutoff, use \
-             `solder gpio limit`."
-        ),
-        Err(error) => errln!("{error}."),
+/// Says how to replace the automations that keep an output from getting a named rule.
+pub(super) fn replacement_advice(output: &DeviceName, state: &DeviceState) -> String {
+    let output = quote(output);
+    format!(
+        "{}\nHold the output off with `solder gpio set {output} off --keep`, and remove each \
+         automation with --remove. Add a rule for each reason to be on, and a limit for each safety \
+         cutoff. Then run `solder gpio set {output} auto`.",
+        list_automations(state)
+    )
+}
+
+/// Buttons send commands, so the mode does not apply to them.
+fn list_automations(state: &DeviceState) -> String {
+    let mut lines = Vec::new();
+    for (part, value) in state.automation_keys() {
+        if !Automation::parse(&part, value).is_ok_and(|automation| automation.is_button()) {
+            lines.push(format!("  {}: {}", part.automation_id(), escape_line(value)));
+        }
     }
+    lines.join("\n")
 }

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use solder_device_logic::{Automation, Form, Gate, KeyPart, Limit, OutputKey, Overview, Suspicion};
+use solder_device_logic::{
+    Automation, Form, Gate, IfUnknown, KeyPart, Level, Limit, OutputKey, Overview, RuleOptions,
+    Suspicion,
+};
 
-use super::conversion::{NamedRule, claim_name};
 use super::{conditions, output_state};
-use crate::suggestions::quote;
+use crate::suggestions::{command_for, quote};
 
 /// Returns the lines that follow the error. `value` is the rejected value for `key`.
 pub(super) fn suggest(
@@ -36,11 +38,35 @@ fn separate_rules(key: &OutputKey, rule: &Automation, overview: &Overview) -> Op
 
     let mut commands = Vec::new();
     for gates in overview.alternatives(&rule.gates)? {
-        let name = claim_name(name, &mut taken);
-        let alternative = NamedRule { name, options: *options, gates, is_paused: rule.is_paused };
-        commands.push(alternative.command(&key.output));
+        let command = command_for(&key.output, &KeyPart::Rule(claim_name(name, &mut taken)));
+        commands.push(format!("{command} {}", rule_flags(&gates, *options, rule.is_paused)));
     }
     Some(commands)
+}
+
+/// Returns `wanted`, with a number if that name is taken. `taken` is in lower case.
+fn claim_name(wanted: &str, taken: &mut BTreeSet<String>) -> String {
+    let mut name = wanted.to_owned();
+    let mut number = 1;
+    while !taken.insert(name.to_lowercase()) {
+        number += 1;
+        name = format!("{wanted}-{number}");
+    }
+    name
+}
+
+fn rule_flags(gates: &[Gate], options: RuleOptions, is_paused: bool) -> String {
+    let mut flags = vec![conditions::to_flags(gates)];
+    if options.level != Level::ON {
+        flags.push(format!("--level {}", options.level));
+    }
+    if options.if_unknown != IfUnknown::Off {
+        flags.push(format!("--if-unknown {}", options.if_unknown));
+    }
+    if is_paused {
+        flags.push("--pause".to_owned());
+    }
+    flags.join(" ")
 }
 
 /// A stored condition may be a safety cutoff, so no suggestion changes one without saying so.

@@ -11,7 +11,7 @@ use clap::Args;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, KeyPart, Limit, OutputKey,
+    Control, DeviceName, DeviceState, Gate, GateStatus, Health, KeyPart, Limit, OutputKey,
     Overview, Priority,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
@@ -222,7 +222,7 @@ async fn confirm(
         errln!("Warning: this replaces {invalid:?}, which was invalid.");
     }
     conditions::warn_about_changes(&previous, &limit.gates, overview);
-    if !can_confirm(output, overview) {
+    if output_state(output, overview).is_err() {
         let report = LimitReport::unconfirmed(output, Some(&text));
         return session.printer().print_change(&report, changed);
     }
@@ -272,7 +272,7 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
 
     let has_no_limit =
         |control: &Control| control.limits.is_empty() && trip_reason(control).is_none();
-    let confirmed = can_confirm(output, overview);
+    let confirmed = output_state(output, overview).is_ok();
     if confirmed && wait_for_report(output, has_no_limit, session).await.is_none() {
         return Err(CliError::other(format!(
             "the limit is removed from the cluster, but {} has not confirmed it. The board \
@@ -283,15 +283,6 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
     }
     let report = LimitReport { confirmed, ..LimitReport::unconfirmed(output, None) };
     session.printer().print_change(&report, changed)
-}
-
-/// Whether the output exists, and its board reports limits.
-fn can_confirm(output: &DeviceName, overview: &Overview) -> bool {
-    output_state(output, overview).is_ok() && board_enforces_limits(output, overview)
-}
-
-fn board_enforces_limits(output: &DeviceName, overview: &Overview) -> bool {
-    overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::Limits))
 }
 
 /// Polls until the output's board reports the expected `Control`, which includes the limit that
@@ -324,10 +315,7 @@ fn trip_reason(control: &Control) -> Option<&str> {
 }
 
 /// Describes what the stored limit of an output is doing.
-pub(super) fn status(output: &str, state: &DeviceState, overview: &Overview) -> String {
-    if !DeviceName::parse(output).is_some_and(|output| board_enforces_limits(&output, overview)) {
-        return "ignored: its board runs an older version of Solder".to_owned();
-    }
+pub(super) fn status(state: &DeviceState) -> String {
     if state.health == Health::Away {
         return format!("unknown: {}", state.reason);
     }
@@ -347,7 +335,7 @@ fn list(name: Option<&str>, overview: &Overview, session: &Session) -> CliResult
     let mut limits = Vec::new();
     for (output, state) in &overview.devices {
         if let Some(limit) = &state.limit {
-            limits.push(ListedLimit { limit, output, status: status(output, state, overview) });
+            limits.push(ListedLimit { limit, output, status: status(state) });
         }
     }
     for orphan in overview.orphans.iter().filter(|orphan| orphan.source == LIMIT_SOURCE) {

@@ -10,7 +10,6 @@
 mod automations;
 mod combine;
 mod conditions;
-mod conversion;
 mod corrections;
 mod define;
 mod get;

@@ -11,7 +11,7 @@ use solder_device_logic::{
 };
 use solder_process::{CliError, CliResult, ErrorCode, store};
 
-use super::{conversion, corrections, rejected};
+use super::{combine, corrections, rejected};
 
 pub(super) async fn read(
     output: DeviceName,
@@ -58,8 +58,9 @@ pub(super) fn plan(key: &OutputKey, value: Option<&str>, overview: &Overview) ->
         }
         EditError::Syntax(error) => CliError::usage(error),
         EditError::Wiring(error @ WiringError::DependsOnMode { .. }) => {
-            let name = key.part.rule_name().unwrap_or_default();
-            let advice = conversion::advice(&key.output, name, overview);
+            let state = overview.devices.get(&key.output.to_string());
+            let advice = state.map(|state| combine::replacement_advice(&key.output, state));
+            let advice = advice.unwrap_or_default();
             rejected(error.clone()).map_message(|message| format!("{message}.\n{advice}"))
         }
         EditError::Wiring(error) => rejected(error.clone()),

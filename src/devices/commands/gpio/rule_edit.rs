@@ -118,7 +118,7 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
     session.printer().print_change(&RuleReport::new(key, None), changed)?;
 
     if changed && !stored(key).is_ok_and(|automation| automation.is_button()) {
-        combine::explain_withdrawal(key, None, overview);
+        combine::note_mode(key, None, overview);
     }
     warn_if_level_remains(key, overview);
     Ok(())
@@ -150,7 +150,7 @@ pub(super) async fn set_paused(
 }
 
 /// Validates and stores the automation, and prints the result. If it competes with the output's
-/// other rules, asks how they combine, or warns if there is no answer.
+/// other rules, asks how they combine, or lists them if there is no answer.
 pub(super) async fn write(
     key: &OutputKey,
     automation: &Automation,
@@ -161,33 +161,23 @@ pub(super) async fn write(
     let text = automation.to_string();
     let mut plan = output_key::plan(key, Some(&text), overview)?;
 
-    let needs_mode = plan.needs_mode;
-    let mode = if needs_mode { combine::ask(output, overview)? } else { None };
+    let mode = if plan.needs_mode { combine::ask(output)? } else { None };
     if let Some(mode) = mode {
         plan.choose_mode(mode);
     }
     let changed = output_key::commit(&plan, session).await?;
 
-    let needs_combine = plan.needs_mode;
     let report = RuleReport {
         paused: automation.is_paused,
-        needs_combine,
+        needs_combine: plan.needs_mode,
         chosen_mode: mode,
         ..RuleReport::new(key, Some(&text))
     };
     session.printer().print_change(&report, changed)?;
 
-    if needs_combine {
-        combine::warn(output, overview);
-    } else if !needs_mode && key.value.is_none() && !automation.is_button() {
-        combine::note_default_mode(key, &text, overview);
-    }
-    if automation.is_paused && !automation.is_button() {
-        combine::explain_withdrawal(key, Some(&text), overview);
-        // Before version 0.4, pausing a wire has the same effect as removing it.
-        if !combine::supports_named_rules(output, overview) {
-            warn_if_level_remains(key, overview);
-        }
+    let is_new_or_paused = key.value.is_none() || automation.is_paused;
+    if plan.needs_mode || (is_new_or_paused && mode.is_none() && !automation.is_button()) {
+        combine::note_mode(key, Some(&text), overview);
     }
     if let (Some(invalid), Err(_)) = (&key.value, stored(key)) {
         errln!("Warning: this replaces {invalid:?}, which was invalid.");

@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Combine, Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion,
-    Overview, Priority,
+    Combine, Control, DeviceName, DeviceState, Gate, GateStatus, Health, Opinion, Overview,
+    Priority,
 };
 use solder_process::CliResult;
 
@@ -44,14 +44,13 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
 
     let output = &lookup(name, overview)?;
     let state = output_state(output, overview)?;
-    let control = control_of(output, state, overview);
+    let control = control_of(state);
     session.printer().print(&Explanation { output, state, control, overview, has_all_boards })
 }
 
-/// Returns `None` if the board is offline, or too old to report its decision.
-fn control_of(output: &DeviceName, state: &DeviceState, overview: &Overview) -> Option<Control> {
-    let board = overview.boards.get(&output.board)?;
-    if state.health == Health::Away || !board.supports(Feature::Overrides) {
+/// Returns `None` if the board is offline.
+fn control_of(state: &DeviceState) -> Option<Control> {
+    if state.health == Health::Away {
         return None;
     }
     if state.control.is_some() {
@@ -103,19 +102,13 @@ impl Report for Explanation<'_> {
 impl Explanation<'_> {
     fn headline(&self) -> String {
         let output = self.output;
-        let DeviceState { state: level, reason, health, .. } = self.state;
+        let DeviceState { state: level, reason, .. } = self.state;
         if !self.state.is_known() {
             let reason = if reason.is_empty() { "its board has not set it yet" } else { reason };
             return format!("{output} has no state: {reason}");
         }
-        if *health == Health::Away {
-            return format!("{output} was last seen as {level}: {reason}");
-        }
         let Some(control) = &self.control else {
-            return format!(
-                "{output} is {level}. Its board runs an older version of Solder, which does not \
-                 report why"
-            );
+            return format!("{output} was last seen as {level}: {reason}");
         };
 
         let mut headline = format!("{output} is {level}");
@@ -185,7 +178,7 @@ impl Explanation<'_> {
                 control.limits.iter().map(|gate| self.describe_condition(gate)).collect()
             }
             (_, Some(stored)) => {
-                let status = limit::status(&self.output.to_string(), self.state, self.overview);
+                let status = limit::status(self.state);
                 vec![format!("{stored}: {status}")]
             }
             (_, None) => Vec::new(),

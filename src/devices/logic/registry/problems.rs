@@ -7,8 +7,7 @@ use crate::cycles::{Cycles, DeviceGraph};
 use crate::wiring::{Inventory, WiringCheck, format_path};
 use crate::{
     Automation, AutomationError, Blocked, Combine, Control, DeviceKind, DeviceName, DeviceState,
-    Feature, Form, KeyPart, Level, Limit, NumberRange, Orphan, Priority, Suspicion, WiringError,
-    inputs_of,
+    Form, KeyPart, Level, Limit, NumberRange, Orphan, Priority, Suspicion, WiringError, inputs_of,
 };
 
 /// A problem with the control of an output. In the messages, "it" is the output.
@@ -134,7 +133,7 @@ impl DeviceRegistry {
         }
 
         problems.extend(self.suspect_key(&state).or_else(|| self.limit_outlives_sender(&state)));
-        if state.needs_combine() && self.supports(&output.board, Feature::Rules) {
+        if state.needs_combine() {
             problems.push(ControlProblem::Uncombined);
         }
         problems
@@ -166,9 +165,6 @@ impl DeviceRegistry {
         state: &DeviceState,
     ) -> Option<ControlProblem> {
         if let Some(value) = &entry.limit {
-            if !self.supports(&output.board, Feature::Limits) {
-                return Some(ControlProblem::LimitIgnored);
-            }
             if entry.is_limit_leased {
                 return Some(ControlProblem::LimitBroken(BrokenAutomation::Leased));
             }

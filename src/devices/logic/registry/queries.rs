@@ -39,17 +39,12 @@ impl DeviceRegistry {
 
     /// Tells whether the board writes `reason` for each command that it has seen, and restores its
     /// level after a command has ended. Version 0.1 does neither.
-    pub fn acknowledges(&self, board: &str) -> bool {
+    pub(super) fn acknowledges(&self, board: &str) -> bool {
         self.is_local(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
     }
 
-    /// Tells whether the board claims each command before it executes the command.
-    pub fn claims_commands(&self, board: &str) -> bool {
-        self.is_local(board) || self.list(board).is_some_and(BoardList::claims_commands)
-    }
-
-    pub fn supports(&self, board: &str, feature: Feature) -> bool {
-        self.protocol(board) >= feature.first_protocol()
+    pub fn supports(&self, _: &str, _: Feature) -> bool {
+        true
     }
 
     pub(crate) fn protocol(&self, board: &str) -> u64 {
@@ -170,17 +165,16 @@ impl DeviceRegistry {
             return Some(format!("{board} is offline{alternative}"));
         }
 
-        let obstacle = self.publishing_obstacle(&self.boards[board], state)?;
+        let obstacle = self.publishing_obstacle(state)?;
         Some(format!("{board} cannot publish changes while {obstacle}"))
     }
 
     /// Returns what keeps another board from updating its report of this device, if anything.
-    fn publishing_obstacle(&self, board: &BoardEntry, state: &DeviceState) -> Option<Obstacle> {
+    fn publishing_obstacle(&self, state: &DeviceState) -> Option<Obstacle> {
         match self.alarm? {
             AlarmKind::Corrupt => Some(Obstacle::Corrupt),
             AlarmKind::NoSpace => {
-                let uses_reserve = board.list.as_ref().is_some_and(BoardList::reports_when_full);
-                let is_published = uses_reserve && state.kind == DeviceKind::Output;
+                let is_published = state.kind == DeviceKind::Output;
                 // An unknown state cannot be out of date.
                 if is_published || !state.is_known() { None } else { Some(Obstacle::StoreFull) }
             }

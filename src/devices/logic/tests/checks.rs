@@ -6,8 +6,8 @@ use solder_base::types::{KeyRev, LeaseId};
 use super::device;
 use crate::rule::RULES_MAX;
 use crate::{
-    Automation, Blocked, BoardList, BrokenAutomation, ControlProblem, DeviceRegistry, Feature,
-    KeyPart, KeyRow, Limit, Overview, WiringError,
+    Automation, Blocked, BoardList, BrokenAutomation, ControlProblem, DeviceRegistry, KeyPart,
+    KeyRow, Limit, Overview, WiringError,
 };
 
 /// Two offline boards, `new` and `old`. Each has the outputs `a`, `b` and `c`, the input `door` and
@@ -70,9 +70,8 @@ fn a_broken_rule_can_be_paused() {
 }
 
 #[test]
-fn a_board_with_an_old_list_gets_no_new_rules_or_limits() {
+fn a_board_with_an_old_list_gets_rules_and_limits() {
     let overview = cluster(&[]).overview();
-    let unsupported = |feature| Err(WiringError::Unsupported { board: "old".into(), feature });
 
     for (source, rule) in [
         ("old/door", "set off"),
@@ -82,15 +81,13 @@ fn a_board_with_an_old_list_gets_no_new_rules_or_limits() {
         ("schedule", "1 to 2"),
     ] {
         assert_eq!(check(&overview, source, "new/a", rule), Ok(()), "{rule}");
-        assert_eq!(check(&overview, source, "old/a", rule), unsupported(Feature::Rules), "{rule}");
+        assert_eq!(check(&overview, source, "old/a", rule), Ok(()), "{rule}");
     }
-    assert_eq!(check(&overview, "old/b", "new/a", "toggle"), unsupported(Feature::Rules));
-    assert_eq!(check(&overview, "new/door", "old/a", "toggle"), Ok(()));
 
     let output = device("old/a");
     let limit = Limit::parse("old/door off").unwrap();
-    assert_eq!(overview.check_limit(&output, &limit), unsupported(Feature::Limits));
-    assert_eq!(overview.check_combine(&output), unsupported(Feature::Rules));
+    assert_eq!(overview.check_limit(&output, &limit), Ok(()));
+    assert_eq!(overview.check_combine(&output), Ok(()));
 }
 
 #[test]

@@ -5,8 +5,7 @@
 
 use solder_base::types::ReservePurpose;
 use solder_device_logic::{
-    Action, Command, DeviceKind, DeviceName, DeviceRegistry, Failure, Feature, Health, Level,
-    StoredCommand,
+    Action, Command, DeviceKind, DeviceName, DeviceRegistry, Failure, Health, Level, StoredCommand,
 };
 
 use super::{CommandRequest, IfOffline};
@@ -27,9 +26,6 @@ pub(super) fn check(
         return Err(OfflineError::NotSent { board: board.clone() }.into());
     }
 
-    if let Command::Action(action) = request.command {
-        check_support(action, registry, board)?;
-    }
     if request.if_offline == IfOffline::Wait && is_pulse(registry, device, request.command) {
         return Err(Rejection::PulseCannotWait.into());
     }
@@ -72,19 +68,6 @@ pub(super) fn is_pulse(registry: &DeviceRegistry, device: &DeviceName, command: 
     }
 }
 
-/// Rejects an action that the board's version lacks.
-fn check_support(action: Action, registry: &DeviceRegistry, board: &str) -> Result<(), Rejection> {
-    match action {
-        Action::Timed(..) | Action::Pulse if !registry.claims_commands(board) => {
-            Err(Rejection::TimersUnsupported { board: board.to_owned() })
-        }
-        Action::Keep(_) | Action::Auto if !registry.supports(board, Feature::Overrides) => {
-            Err(Rejection::OverridesUnsupported { board: board.to_owned() })
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Returns what to write to `set` for a toggle. Fails with `Busy` while the board is about to take
 /// an earlier command.
 pub(super) fn stored_toggle(
@@ -97,7 +80,7 @@ pub(super) fn stored_toggle(
         return Err(Rejection::Busy);
     }
 
-    if !follows_command && registry.supports(&device.board, Feature::Toggles) {
+    if !follows_command {
         return Ok(StoredCommand::Toggle);
     }
     toggle_action(registry, device).map(StoredCommand::Action)
@@ -125,7 +108,6 @@ pub(super) fn safe_action(
         Command::Toggle => toggle_action(registry, device).ok()?,
         Command::Input(_) | Command::Press(_) | Command::Number(_) => return None,
     };
-    check_support(action, registry, &device.board).ok()?;
     if !action.is_safe(registry.safe_level(device)) {
         return None;
     }

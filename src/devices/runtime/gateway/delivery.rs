@@ -55,12 +55,12 @@ pub(super) enum Payload {
     Press(Level),
 }
 
-/// How a command is written to the keys. This depends on the `protocol` in the board's list.
+/// How a command is written to the keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
     /// On a lease. The board claims and answers the command.
     Claimed,
-    /// On a lease, but not claimed. This is for presses, and for a list without a `protocol`.
+    /// On a lease, but not claimed. This is for presses.
     Leased,
     /// Without a lease, and withdrawn if the board does not respond.
     Unleased,
@@ -71,20 +71,13 @@ pub(super) enum Delivery {
 }
 
 impl Delivery {
-    /// Chooses the best delivery that the board's list allows.
-    pub(super) fn choose(registry: &DeviceRegistry, request: &CommandRequest) -> Delivery {
-        let board = &request.device.board;
-        let may_lease = !matches!(request.command, Command::Input(_));
-        if may_lease && registry.claims_commands(board) {
-            return Delivery::Claimed;
-        }
-
-        match request.if_offline {
-            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
-            // its command expires.
-            IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
-            IfOffline::Fail => Delivery::Unleased,
-            IfOffline::Wait => Delivery::Queued,
+    /// Chooses the delivery for a board that is online. A line must stay an input, so that command
+    /// gets no lease.
+    pub(super) fn choose(request: &CommandRequest) -> Delivery {
+        match (request.command, request.if_offline) {
+            (Command::Input(_), IfOffline::Fail) => Delivery::Unleased,
+            (Command::Input(_), IfOffline::Wait) => Delivery::Queued,
+            _ => Delivery::Claimed,
         }
     }
 }

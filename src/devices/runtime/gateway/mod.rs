@@ -211,7 +211,7 @@ impl Gateway<'_> {
         };
 
         if !admission::is_offline(registry, device) {
-            let delivery = Delivery::choose(registry, request);
+            let delivery = Delivery::choose(request);
             let outgoing = OutgoingCommand::new(registry, request, Payload::Set(stored), delivery);
             match self.send(outgoing).await {
                 Err(CommandError::Offline(_)) if request.if_offline == IfOffline::Wait => {}

@@ -10,8 +10,8 @@ use solder_base::types::{Bytes, KeyRev, LeaseId};
 use solder_client::client::{Client, ErrorKind};
 use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceRegistry, DeviceState,
-    Feature, FeedbackIndex, Health, KeyPart, KeyRow, Limit, Overview, Rule, WiringError,
-    check_rule_count, inputs_of,
+    FeedbackIndex, Health, KeyPart, KeyRow, Limit, Overview, Rule, WiringError, check_rule_count,
+    inputs_of,
 };
 use solder_process::{CliError, CliResult, ErrorCode, store};
 
@@ -236,24 +236,10 @@ fn check_key(
     text: &str,
 ) -> Result<(), CheckError> {
     match part {
-        KeyPart::Limit => check_limit(overview, feedback, output, &Limit::parse(text)?),
+        KeyPart::Limit => Ok(overview.check_limit_with(feedback, output, &Limit::parse(text)?)?),
         KeyPart::Combine => Ok(overview.check_mode(output, Combine::parse(text)?)?),
         _ => check_rule(overview, feedback, output, part, &Automation::parse(part, text)?),
     }
-}
-
-fn check_limit(
-    overview: &Overview,
-    feedback: &FeedbackIndex,
-    output: &DeviceName,
-    limit: &Limit,
-) -> Result<(), CheckError> {
-    // This comes first, so that --allow-missing-devices cannot hide it.
-    let feature = Feature::Limits;
-    if overview.boards.get(&output.board).is_some_and(|board| !board.supports(feature)) {
-        return Err(WiringError::Unsupported { board: output.board.clone(), feature }.into());
-    }
-    Ok(overview.check_limit_with(feedback, output, limit)?)
 }
 
 fn check_rule(

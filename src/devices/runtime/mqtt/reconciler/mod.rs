@@ -29,8 +29,8 @@ use std::mem;
 
 use serde_json::{Map, Value, json};
 use solder_device_logic::{
-    Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    Health, KeyPart, Opinion, UNKNOWN,
+    Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health,
+    KeyPart, Opinion, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -239,8 +239,7 @@ impl Reconciler {
         };
 
         let mut spec = EntitySpec::from_state(&state);
-        spec.has_auto_button =
-            has_rules(&state) && registry.supports(&name.board, Feature::Overrides);
+        spec.has_auto_button = has_rules(&state);
 
         let is_unchanged = published.get(&name.name) == Some(&spec);
         published.insert(name.name.clone(), spec);

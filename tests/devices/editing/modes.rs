@@ -2,23 +2,10 @@
 //! `temp` reads 22. `assert_rejected` compares an error with the golden file.
 
 use serde_json::Value;
-use test_support::golden;
 
 use super::{THERMOSTAT, assert_rejected, start_board};
-use crate::devices::fixture::server::DeviceServer;
 
 const NEW_RULE: &str = "gpio rule heater main --while 'temp below 5 until 6'";
-
-/// Runs the commands that the rejection of `NEW_RULE` suggests, and then `NEW_RULE` again.
-fn follow_advice(board: &DeviceServer) {
-    let error = board.cli.fails(NEW_RULE);
-    golden::assert_message("advice", &error);
-
-    for command in error.lines().filter_map(|line| line.strip_prefix("  solder ")) {
-        board.cli.ok(command);
-    }
-    board.cli.ok(NEW_RULE);
-}
 
 #[test]
 #[ignore = "slow"]
@@ -29,7 +16,15 @@ fn replacing_the_mode_all_never_switches_the_output_on() {
     board.cli.ok("gpio schedule heater --from 11:00 --to 13:00");
     board.cli.ok("gpio schedule heater --from 18:00 --to 22:00");
 
-    follow_advice(&board);
+    assert_rejected(&board, NEW_RULE);
+
+    // Follow the advice of the error.
+    board.cli.ok("gpio set heater off --keep");
+    board.cli.ok("gpio wire temp heater --remove");
+    board.cli.ok("gpio schedule heater --remove");
+    board.cli.ok("gpio rule heater noon --while 'temp below 20 until 21' --while '11:00 to 13:00'");
+    board.cli.ok(NEW_RULE);
+    board.cli.ok("gpio set heater auto");
 
     // `presses` counts how often an output has come on.
     let info =
@@ -41,15 +36,15 @@ fn replacing_the_mode_all_never_switches_the_output_on() {
 
 #[test]
 #[ignore = "slow"]
-fn the_mode_latest_has_equivalent_rules_only_if_the_order_is_irrelevant() {
+fn a_named_rule_is_rejected_with_the_automations_that_depend_on_the_mode() {
     let board = start_board();
     board.cli.ok("gpio wire window heater --hold 2m --debounce 1s");
     board.cli.ok("gpio wire fan heater --hold 5m");
+    board.cli.ok("gpio wire lamp heater --toggle");
     board.cli.ok(THERMOSTAT);
-    assert_rejected(&board, NEW_RULE);
 
-    board.cli.ok("gpio wire temp heater --pause");
-    follow_advice(&board);
+    // The list leaves out the toggle wire, which is a button.
+    assert_rejected(&board, NEW_RULE);
 }
 
 #[test]
