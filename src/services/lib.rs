@@ -5,6 +5,7 @@ extern crate solder_process;
 
 pub mod api;
 mod backup;
+mod client;
 mod commands;
 mod server;
 pub mod settings;

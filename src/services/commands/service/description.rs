@@ -3,7 +3,9 @@
 use clap::Args;
 use serde_json::{Map, Value, json};
 use solder_base::input::split_commas;
-use solder_service_runtime::{Definition, DefinitionError, InstanceId};
+use solder_service_runtime::{Definition, DefinitionError};
+
+use crate::client::local_board::Description;
 
 #[derive(Args)]
 pub(crate) struct ServiceArgs {
@@ -52,14 +54,6 @@ pub(crate) struct ServiceArgs {
     /// publishes only the keys that dns-txt lists, as in dns-txt=path.
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
-}
-
-/// A validated description of an instance.
-pub(super) struct Description {
-    pub(super) id: InstanceId,
-    pub(super) definition: Definition,
-    /// The fields, named as in the config file.
-    pub(super) json: Value,
 }
 
 impl ServiceArgs {

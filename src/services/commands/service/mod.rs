@@ -9,12 +9,9 @@
 mod description;
 mod drain;
 mod instance;
-mod listing;
-mod local_board;
 mod query;
 mod register;
 mod resolve;
-mod singletons;
 mod temporary;
 
 use std::ffi::OsString;
@@ -25,8 +22,9 @@ use solder_process::{CliError, CliResult};
 use solder_service_runtime::{InstanceId, validate_id, validate_name};
 
 use self::description::ServiceArgs;
-use self::drain::{DrainAction, DrainArgs};
+use self::drain::DrainArgs;
 use self::resolve::ResolveArgs;
+use crate::client::drains::DrainAction;
 
 #[derive(Subcommand)]
 pub(crate) enum ServiceCommand {

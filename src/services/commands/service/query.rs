@@ -11,8 +11,8 @@ use solder_service_runtime::{
 };
 
 use super::instance::{InstanceEntry, address_text, has_tags};
-use super::listing::{ServiceListing, Services, from_keys, instances, key_range, label};
-use super::singletons;
+use crate::client::listing::{ServiceListing, Services, from_keys, instances, key_range, label};
+use crate::client::singletons;
 
 #[derive(Serialize)]
 #[serde(transparent)]

@@ -7,11 +7,12 @@ use solder_cli::{Format, Output, Report, Session};
 use solder_process::{CliError, CliResult, ErrorCode};
 use solder_service_runtime::{InstanceId, validate_name};
 
+use super::InstanceArgs;
 use super::description::ServiceArgs;
 use super::instance::{InstanceEntry, address_text};
-use super::listing::{ServiceListing, instances};
-use super::local_board::LocalBoard;
-use super::{InstanceArgs, singletons};
+use crate::client::listing::{ServiceListing, instances};
+use crate::client::local_board::LocalBoard;
+use crate::client::singletons;
 
 #[derive(Serialize)]
 struct AddReport<'a> {

@@ -18,7 +18,7 @@ use solder_process::{CliError, CliResult, ErrorCode};
 use solder_service_runtime::{Instance, InstanceId};
 
 use super::instance::{InstanceEntry, address_text, has_tags};
-use super::listing::{self, ServiceListing};
+use crate::client::listing::{self, ServiceListing};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -18,8 +18,8 @@ use solder_client::client::TemporaryInstance;
 use solder_process::child::{self, Child};
 use solder_process::{CliError, CliResult};
 
-use super::description::{Description, ServiceArgs};
-use super::local_board::LocalBoard;
+use super::description::ServiceArgs;
+use crate::client::local_board::{Description, LocalBoard};
 
 pub(super) async fn run(args: ServiceArgs, command: &[OsString], session: &Session) -> CliResult {
     let Description { id, definition, json } = describe_with_heartbeat(&args)?;

@@ -22,22 +22,22 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) async fn fetch(session: &Session) -> CliResult<Vec<SingletonState>> {
+pub(crate) async fn fetch(session: &Session) -> CliResult<Vec<SingletonState>> {
     parse_json(&session.client.page("GET", "/singletons").await?)
 }
 
 /// A singleton after the drain of the board that held it.
 #[derive(Serialize)]
-pub(super) struct SingletonMove {
+pub(crate) struct SingletonMove {
     /// The singleton runs on another board.
-    pub(super) moved: bool,
+    pub(crate) moved: bool,
     #[serde(flatten)]
     state: SingletonState,
 }
 
 impl SingletonMove {
     /// Waits until a singleton that `board` held runs elsewhere, or is not going to.
-    pub(super) async fn wait(mut state: SingletonState, board: &str, session: &Session) -> Self {
+    pub(crate) async fn wait(mut state: SingletonState, board: &str, session: &Session) -> Self {
         let started = Instant::now();
         loop {
             // After an error, the last known state remains.
@@ -56,7 +56,7 @@ impl SingletonMove {
         }
     }
 
-    pub(super) fn describe(&self, board: &str) -> String {
+    pub(crate) fn describe(&self, board: &str) -> String {
         let name = self.state.keys().name();
         let outcome = if self.moved {
             format!("now runs on {}", self.state.holder.as_deref().unwrap_or("another board"))
@@ -78,7 +78,7 @@ impl SingletonMove {
 }
 
 /// Explains the drain of `board` if it is a standby, because nothing moves then.
-pub(super) fn describe_standby(state: &SingletonState, board: &str) -> Option<String> {
+pub(crate) fn describe_standby(state: &SingletonState, board: &str) -> Option<String> {
     let holder = state.holder.as_deref()?;
     if holder == board || !state.boards.contains_key(board) {
         return None;
@@ -97,7 +97,7 @@ fn must_stay(state: &SingletonState, board: &str) -> bool {
 
 /// Deletes what the cluster remembers of a singleton that no board holds. Returns the text to
 /// print, and whether anything has changed.
-pub(super) async fn forget(
+pub(crate) async fn forget(
     singleton: &SingletonState,
     server: &LocalBoard<'_>,
     session: &Session,

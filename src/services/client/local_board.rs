@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 use std::{io, iter};
 
 use async_io::Timer;
+use serde_json::Value;
 use solder_base::input::percent_encode;
 use solder_cli::Session;
 use solder_client::client::{BoardError, ErrorKind, PlainError, ServiceBoard, TemporaryInstance};
 use solder_process::systemd::server_down;
 use solder_process::{CliError, CliResult, ErrorCode};
-use solder_service_runtime::{Instance, InstanceId, UNCHANGED_MARKER};
-
-use super::description::Description;
+use solder_service_runtime::{Definition, Instance, InstanceId, UNCHANGED_MARKER};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -21,13 +20,21 @@ const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A validated description of an instance.
+pub(crate) struct Description {
+    pub(crate) id: InstanceId,
+    pub(crate) definition: Definition,
+    /// The fields, named as in the config file.
+    pub(crate) json: Value,
+}
+
 /// The board on which this command runs.
-pub(super) struct LocalBoard<'a>(ServiceBoard<'a>);
+pub(crate) struct LocalBoard<'a>(ServiceBoard<'a>);
 
 impl LocalBoard<'_> {
     /// Picks the endpoint on this machine, or else the only endpoint. A service belongs to one
     /// board, so the choice must be unambiguous.
-    pub(super) async fn find(session: &Session) -> CliResult<LocalBoard<'_>> {
+    pub(crate) async fn find(session: &Session) -> CliResult<LocalBoard<'_>> {
         let client = &session.client;
         if let Some(board) = ServiceBoard::find_local(client).await {
             return Ok(LocalBoard(board));
@@ -43,7 +50,7 @@ impl LocalBoard<'_> {
     }
 
     /// Picks the first endpoint that responds, for a request that any board can handle.
-    pub(super) async fn any(session: &Session) -> CliResult<LocalBoard<'_>> {
+    pub(crate) async fn any(session: &Session) -> CliResult<LocalBoard<'_>> {
         let mut failure = CliError::usage("no endpoint is given");
 
         for endpoint in session.endpoints() {
@@ -56,7 +63,7 @@ impl LocalBoard<'_> {
         Err(failure)
     }
 
-    pub(super) async fn name(&self) -> CliResult<String> {
+    pub(crate) async fn name(&self) -> CliResult<String> {
         self.send("GET", "/self/board", "").await
     }
 
@@ -75,7 +82,7 @@ impl LocalBoard<'_> {
 
     /// Adds or replaces an instance, and prints the board's warnings. Returns whether that was a
     /// change.
-    pub(super) async fn add(&self, description: &Description) -> CliResult<bool> {
+    pub(crate) async fn add(&self, description: &Description) -> CliResult<bool> {
         let path = format!("/services/{}", description.definition.name);
         let response = self.send("PUT", &path, &description.json.to_string()).await?;
         for warning in response.lines().skip(1) {
@@ -84,23 +91,23 @@ impl LocalBoard<'_> {
         Ok(!response.ends_with(UNCHANGED_MARKER))
     }
 
-    pub(super) async fn send_heartbeat(&self, id: &InstanceId) -> CliResult {
+    pub(crate) async fn send_heartbeat(&self, id: &InstanceId) -> CliResult {
         self.request("PUT", id, "/pass", "").await?;
         Ok(())
     }
 
-    pub(super) async fn report_failure(&self, id: &InstanceId, reason: &str) -> CliResult {
+    pub(crate) async fn report_failure(&self, id: &InstanceId, reason: &str) -> CliResult {
         self.request("PUT", id, "/fail", reason).await?;
         Ok(())
     }
 
     /// Removes an instance, and returns the board's confirmation.
-    pub(super) async fn remove(&self, id: &InstanceId) -> CliResult<String> {
+    pub(crate) async fn remove(&self, id: &InstanceId) -> CliResult<String> {
         self.request("DELETE", id, "", "").await
     }
 
     /// Keeps a temporary instance registered, and prints the board's warnings.
-    pub(super) async fn renew(&self, instance: &mut TemporaryInstance) -> CliResult {
+    pub(crate) async fn renew(&self, instance: &mut TemporaryInstance) -> CliResult {
         for warning in instance.renew(self.0).await.map_err(|error| self.explain(error))? {
             errln!("{warning}");
         }
@@ -108,7 +115,7 @@ impl LocalBoard<'_> {
     }
 
     /// Like `remove`, but keeps a permanent instance with the same ID.
-    pub(super) async fn remove_temporary(
+    pub(crate) async fn remove_temporary(
         &self,
         id: &InstanceId,
         instance: &TemporaryInstance,
@@ -120,7 +127,7 @@ impl LocalBoard<'_> {
     }
 
     /// Returns the instance after its first health check, or `None` after a timeout.
-    pub(super) async fn wait_for_first_check(&self, id: &InstanceId) -> Option<Instance> {
+    pub(crate) async fn wait_for_first_check(&self, id: &InstanceId) -> Option<Instance> {
         let started = Instant::now();
         while started.elapsed() < FIRST_CHECK_TIMEOUT {
             if let Some(instance) = self.published(id).await {
@@ -132,14 +139,14 @@ impl LocalBoard<'_> {
     }
 
     /// Waits briefly until the published instance differs from `previous`.
-    pub(super) async fn wait_for_change(&self, id: &InstanceId, previous: &Instance) {
+    pub(crate) async fn wait_for_change(&self, id: &InstanceId, previous: &Instance) {
         let deadline = Instant::now() + RECHECK_TIMEOUT;
         while Instant::now() < deadline && self.published(id).await.as_ref() == Some(previous) {
             Timer::after(POLL_INTERVAL).await;
         }
     }
 
-    pub(super) async fn published(&self, id: &InstanceId) -> Option<Instance> {
+    pub(crate) async fn published(&self, id: &InstanceId) -> Option<Instance> {
         let path = format!("/self/services/{}", percent_encode(&id.id, &[]));
         let text = self.send("GET", &path, "").await.ok()?;
         Instance::parse(text.as_bytes())
@@ -163,7 +170,7 @@ impl LocalBoard<'_> {
     }
 
     /// Returns the body of a successful response.
-    pub(super) async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
+    pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
         match self.0.send(method, path, body).await {
             Err(error @ BoardError::NoResponse(_)) if method == "GET" => {
                 Err(self.explain(error).of_read())

@@ -13,17 +13,17 @@ use solder_service_runtime::{
 };
 
 /// Instances by service, and then by `label`.
-pub(super) type Services = BTreeMap<String, BTreeMap<String, Instance>>;
+pub(crate) type Services = BTreeMap<String, BTreeMap<String, Instance>>;
 
-pub(super) struct ServiceListing {
-    pub(super) services: Services,
+pub(crate) struct ServiceListing {
+    pub(crate) services: Services,
     /// The board could not confirm that it has all changes.
     is_local_view: bool,
 }
 
 impl ServiceListing {
     /// Fetches one service, or all services.
-    pub(super) async fn fetch(service: Option<&str>, session: &Session) -> CliResult<Self> {
+    pub(crate) async fn fetch(service: Option<&str>, session: &Session) -> CliResult<Self> {
         let service = service.map(validate_name).transpose().map_err(CliError::usage)?;
         // A separate client keeps a failover of this lookup from affecting the command's other
         // requests.
@@ -39,7 +39,7 @@ impl ServiceListing {
     }
 
     /// Leaves the diagnosis to `solder status`, because scripts repeat their lookups.
-    pub(super) fn warn_if_local(&self) {
+    pub(crate) fn warn_if_local(&self) {
         if self.is_local_view {
             errln!(
                 "Warning: this board's list of services may be out of date. See `solder status`"
@@ -48,12 +48,12 @@ impl ServiceListing {
     }
 }
 
-pub(super) fn parse_json<T: DeserializeOwned>(body: &str) -> CliResult<T> {
+pub(crate) fn parse_json<T: DeserializeOwned>(body: &str) -> CliResult<T> {
     serde_json::from_str(body)
         .map_err(|error| CliError::other(format!("the response is invalid: {error}")))
 }
 
-pub(super) fn key_range(service: Option<&str>) -> CliResult<KeyRange> {
+pub(crate) fn key_range(service: Option<&str>) -> CliResult<KeyRange> {
     let prefix = match service.map(validate_name).transpose().map_err(CliError::usage)? {
         Some(name) => format!("{SERVICES_PREFIX}{name}/"),
         None => SERVICES_PREFIX.to_owned(),
@@ -62,7 +62,7 @@ pub(super) fn key_range(service: Option<&str>) -> CliResult<KeyRange> {
 }
 
 /// Decodes service keys, and skips the invalid ones.
-pub(super) fn from_keys(response: &RangeResponse) -> Services {
+pub(crate) fn from_keys(response: &RangeResponse) -> Services {
     let mut services = Services::new();
     for kv in &response.kvs {
         if let Some((id, board)) = parse_instance_key(&kv.key)
@@ -75,12 +75,12 @@ pub(super) fn from_keys(response: &RangeResponse) -> Services {
 }
 
 /// `BOARD` for a service's default instance, and otherwise `BOARD/ID`.
-pub(super) fn label(id: &InstanceId, board: &str) -> String {
+pub(crate) fn label(id: &InstanceId, board: &str) -> String {
     if id.is_default() { board.to_owned() } else { format!("{board}/{}", id.id) }
 }
 
 /// Returns each instance with its ID and its board, sorted by service and label.
-pub(super) fn instances(
+pub(crate) fn instances(
     services: &Services,
 ) -> impl Iterator<Item = (InstanceId, &str, &Instance)> {
     services.iter().flat_map(|(service, instances)| {
@@ -92,7 +92,7 @@ pub(super) fn instances(
 }
 
 /// Returns the instances on one board.
-pub(super) fn on_board(services: &Services, board: &str) -> BTreeMap<InstanceId, Instance> {
+pub(crate) fn on_board(services: &Services, board: &str) -> BTreeMap<InstanceId, Instance> {
     let own = instances(services).filter(|(_, owner, _)| *owner == board);
     own.map(|(id, _, instance)| (id, instance.clone())).collect()
 }
