@@ -15,4 +15,5 @@ mod devices;
 mod program;
 mod project;
 mod services;
+mod tool_commands;
 mod web_ui;

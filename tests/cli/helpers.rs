@@ -15,7 +15,7 @@ pub(super) const EXIT_INTERRUPTED: i32 = 5;
 pub(super) const EXIT_PARSE_ERROR: i32 = 2;
 
 /// The exit status when a command rejects arguments that the parser accepted, as in etcdctl.
-pub(super) const EXIT_BAD_ARGUMENTS: i32 = 128;
+pub(crate) const EXIT_BAD_ARGUMENTS: i32 = 128;
 
 /// Runs `solder` under the name `etcdctl`, in which it imitates etcdctl. The link is put in `dir`.
 pub(super) fn solder_as_etcdctl(dir: &Path) -> Cli {
@@ -61,6 +61,6 @@ pub(super) fn lines_with_prefix(process: &Process, prefix: &str, count: usize) -
 
 /// Waits until the standard error of the process contains `text`, and returns all of it.
 #[track_caller]
-pub(super) fn wait_for_stderr(process: &Process, text: &str) -> String {
+pub(crate) fn wait_for_stderr(process: &Process, text: &str) -> String {
     process.wait_for_stderr(|stderr| stderr.contains(text))
 }

@@ -8,19 +8,19 @@ use test_support::Cli;
 
 /// Returns the current revision of the store.
 #[track_caller]
-pub(super) fn current_revision(cli: &Cli) -> i64 {
+pub(crate) fn current_revision(cli: &Cli) -> i64 {
     cli.json("get any-key")["header"]["revision"].as_i64().unwrap()
 }
 
 /// Returns the output of `solder status` in JSON, even if it reports problems. Returns null if the
 /// command prints no result.
-pub(super) fn status(cli: &Cli) -> Value {
+pub(crate) fn status(cli: &Cli) -> Value {
     let output = cli.run("status -w json");
     serde_json::from_str(&output.stdout).unwrap_or_default()
 }
 
 /// Returns the condition with this code from the output of [`status`].
-pub(super) fn find_condition<'a>(status: &'a Value, code: &str) -> Option<&'a Value> {
+pub(crate) fn find_condition<'a>(status: &'a Value, code: &str) -> Option<&'a Value> {
     let conditions = status["conditions"].as_array()?;
     conditions.iter().find(|condition| condition["code"] == code)
 }
@@ -28,7 +28,7 @@ pub(super) fn find_condition<'a>(status: &'a Value, code: &str) -> Option<&'a Va
 /// Returns the details of the condition with this code, if `solder status` reports it. Unlike
 /// [`status`], this panics if the command prints no conditions.
 #[track_caller]
-pub(super) fn status_condition_details(cli: &Cli, code: &str) -> Option<String> {
+pub(crate) fn status_condition_details(cli: &Cli, code: &str) -> Option<String> {
     let status = cli.run("status -w json").json();
     assert!(status["conditions"].is_array(), "{status}");
     let condition = find_condition(&status, code)?;
@@ -38,7 +38,7 @@ pub(super) fn status_condition_details(cli: &Cli, code: &str) -> Option<String> 
 /// Returns the first line that contains `part`. Use it to check one line of a message whose other
 /// lines vary between runs.
 #[track_caller]
-pub(super) fn line_containing<'a>(text: &'a str, part: &str) -> &'a str {
+pub(crate) fn line_containing<'a>(text: &'a str, part: &str) -> &'a str {
     let line = text.lines().find(|line| line.contains(part));
     line.unwrap_or_else(|| panic!("{part:?} is not in:\n{text}"))
 }

@@ -1,5 +1,7 @@
 //! Tests devices (GPIO lines, sensors and programs) on real servers, through commands, HTTP, MQTT
 //! and the pigpio protocol.
+//!
+//! `logic` tests their decisions without I/O. It is a test program of its own, `device_logic`.
 
 mod access_tokens;
 mod alert_switches;
@@ -8,6 +10,8 @@ mod automations;
 pub(crate) mod commands;
 mod conditions;
 mod costs;
+#[cfg(feature = "gpio")]
+mod definitions;
 mod display;
 mod drivers;
 mod editing;

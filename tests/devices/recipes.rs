@@ -4,7 +4,7 @@
 //! commands. Then it changes the simulated inputs and thermometers, and checks the outputs. Each
 //! thermometer starts at 22 degrees.
 //!
-//! Only the minutes that a test would have to wait are shortened. `tests/device_logic/recipes` runs
+//! Only the minutes that a test would have to wait are shortened. `tests/devices/logic/recipes` runs
 //! each recipe for a whole day with its real times.
 
 use std::fs;

@@ -4,6 +4,7 @@
 mod budget;
 mod catalog;
 mod checks;
+pub(crate) mod commands;
 mod consul;
 mod consul_checks;
 mod exposure;

@@ -17,7 +17,7 @@ use test_support::http::{Connection, Response};
 use test_support::{Server, wait};
 
 /// Starts a server called `kitchen`, with simulated GPIO lines.
-pub(super) fn start_kitchen_board() -> Server {
+pub(crate) fn start_kitchen_board() -> Server {
     let server = Server::new().args("--name=kitchen --gpio=simulated").started();
     // Wait until the board has published its devices in the key `devices/kitchen`.
     if cfg!(feature = "gpio") {
@@ -32,7 +32,7 @@ fn create_guest_token(server: &Server) -> String {
 }
 
 /// Like [`create_guest_token`], for a token that may use only the keys with this prefix.
-pub(super) fn create_token_for_prefix(server: &Server, prefix: &str) -> String {
+pub(crate) fn create_token_for_prefix(server: &Server, prefix: &str) -> String {
     create_guest_token_with_flags(server, &format!("--prefix {prefix}"))
 }
 

@@ -20,7 +20,7 @@ use test_support::server::free_address;
 use test_support::{Server, wait};
 
 use super::{PASSWORD, assert_no_secret, tricky_urls_with_password};
-use crate::cli::services::{
+use crate::services::commands::{
     hall_board_with_config, http_put, http_request, reload_config, wait_for_check_error,
 };
 

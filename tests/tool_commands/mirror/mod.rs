@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use test_support::client::{CallError, b64};
 use test_support::{Client, Process, Server};
 
-use super::inspect::current_revision;
+use crate::cli::inspect::current_revision;
 
 fn client_url(server: &Server) -> String {
     format!("http://{}", server.address())

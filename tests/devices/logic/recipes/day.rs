@@ -55,7 +55,7 @@ pub(super) enum Event {
 }
 
 pub(super) fn read_day(name: &str) -> Vec<Step> {
-    let path = format!("tests/device_logic/recipes/days/{name}.txt");
+    let path = format!("tests/devices/logic/recipes/days/{name}.txt");
     let text = fs::read_to_string(repo_path(&path))
         .unwrap_or_else(|error| panic!("every recipe needs a day: {path}: {error}"));
 

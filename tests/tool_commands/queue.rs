@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use test_support::golden::assert_message;
 use test_support::{Cli, Process, Server, random, require, wait};
 
-use super::helpers::wait_for_stderr;
+use crate::cli::helpers::wait_for_stderr;
 
 /// Parts of a worker's log lines: about a job whose worker has died, and about its own lost lease.
 const DEAD_WORKER_MARKER: &str = "its worker died";

@@ -6,7 +6,7 @@
 //! The servers here have mDNS switched off, so that they announce nothing on the real network.
 
 mod checks;
-mod commands;
+mod instances;
 mod json;
 mod restarts;
 mod run;
@@ -21,7 +21,7 @@ use test_support::{Server, wait};
 const RELOADED_MARKER: &str = "reloaded the configuration";
 
 /// Creates a stopped server named `hall`, with this config file.
-pub(super) fn hall_board_with_config(config: &str) -> Server {
+pub(crate) fn hall_board_with_config(config: &str) -> Server {
     Server::new().args("--name=hall --no-mdns --dns=off").config(config)
 }
 
@@ -31,7 +31,7 @@ fn start_hall_board() -> Server {
 }
 
 /// Replaces the config file, and waits until the server has reloaded it.
-pub(super) fn reload_config(server: &Server, config: &str) {
+pub(crate) fn reload_config(server: &Server, config: &str) {
     let reload_count = || server.log().matches(RELOADED_MARKER).count();
     let count_before = reload_count();
 
@@ -40,13 +40,13 @@ pub(super) fn reload_config(server: &Server, config: &str) {
     wait::until("the reload has finished", || reload_count() > count_before);
 }
 
-pub(super) fn http_request(server: &Server, method: &str, path: &str, body: &str) -> Response {
+pub(crate) fn http_request(server: &Server, method: &str, path: &str, body: &str) -> Response {
     Connection::open(server.address()).unwrap().send(method, path, &[], body.as_bytes())
 }
 
 /// Sends a PUT request that must succeed.
 #[track_caller]
-pub(super) fn http_put(server: &Server, path: &str, body: &str) {
+pub(crate) fn http_put(server: &Server, path: &str, body: &str) {
     let response = http_request(server, "PUT", path, body);
     assert_eq!(response.status, 200, "{}", response.text());
 }
@@ -59,7 +59,7 @@ fn wait_until_healthy(server: &Server, instance: &str) -> Value {
 
 /// Waits until an instance is published with an error that contains `text`, and returns its JSON.
 #[track_caller]
-pub(super) fn wait_for_check_error(server: &Server, instance: &str, text: &str) -> Value {
+pub(crate) fn wait_for_check_error(server: &Server, instance: &str, text: &str) -> Value {
     wait_for_instance(server, instance, |json| {
         json["error"].as_str().is_some_and(|error| error.contains(text))
     })
