@@ -7,11 +7,6 @@
 
 use super::{BoardList, ListedLine, Priority, Report};
 
-#[derive(Clone, Copy)]
-pub enum Feature {
-    Overrides,
-}
-
 impl Report {
     /// Tells whether a virtual switch of version 0.3 is off only because its rules do not run, or
     /// lack an input. That version has no `trust`, and reports it only in these words.

@@ -73,8 +73,6 @@ mod trust;
 mod wire;
 mod wiring;
 
-pub use solder_base::types::txn;
-
 pub use self::action::{Action, ActionError, parse_level};
 pub use self::automation::{Automation, AutomationStatus, AutomationStatuses, Form};
 pub use self::automation_error::AutomationError;
@@ -82,7 +80,6 @@ pub use self::calendar::Calendar;
 pub use self::combine::Combine;
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
 pub use self::comparison::{Bound, Comparison};
-pub use self::compat::Feature;
 pub use self::control::{Blocked, Control, GateStatus, Opinion, Priority};
 pub use self::feedback::FeedbackIndex;
 pub use self::gate::{Gate, GateTimer, Test};

@@ -12,13 +12,13 @@
 
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, PutRequest, RangeRequest,
-    Revision, TxnOp, TxnRequest,
+    Revision, TxnOp, TxnRequest, txn,
 };
 
 use super::suspicion::as_rule;
 use super::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceState, KeyPart, Limit,
-    Overview, Rule, Suspicion, WiringError, txn,
+    Overview, Rule, Suspicion, WiringError,
 };
 
 /// One key of an output, as it was read: an automation, the limit or the mode.

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::{Need, Rights};
-use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, Feature, KeyPart, PendingLevel};
+use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
 use solder_device_runtime::{Command, IfOffline, Subscription};
 
 use solder_api::Api;
@@ -121,8 +121,6 @@ struct DeviceItem {
     status: DeviceStatus,
     #[serde(flatten)]
     rules: RuleListing,
-    /// The web UI hides the controls that an older board would reject.
-    is_old_board: bool,
     /// The client may switch this device, although it may not write the device's keys.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_switchable: bool,
@@ -241,7 +239,6 @@ impl FeedSource {
                 let item = DeviceItem {
                     rules: status.state.as_ref().map(RuleListing::new).unwrap_or_default(),
                     status,
-                    is_old_board: !registry.supports(&device.board, Feature::Overrides),
                     is_switchable,
                     waiting: registry.waiting_command(device),
                 };

@@ -102,8 +102,7 @@ pub(super) async fn preview(
     let normalized = normalizer.normalize(&key.part, value).map_err(bad_request)?;
     let plan = editor.plan(&key, Edit::Put(normalized.as_deref().unwrap_or(value)))?;
 
-    // An older board offers no choice.
-    Ok((plan.value, plan.needs_mode && editor.overview.check_combine(output).is_ok()))
+    Ok((plan.value, plan.needs_mode))
 }
 
 #[derive(Deserialize)]

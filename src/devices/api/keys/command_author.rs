@@ -4,8 +4,8 @@
 //! Each put to a device's key `set` is preceded by a put to its key `asked`. The client does not
 //! see these puts in its response. `asked` also tells which waiting commands end with a token.
 
-use solder_base::types::{OpOutcome, PutRequest, TxnOp, TxnRequest, limits};
-use solder_device_logic::{DeviceName, KeyPart, txn};
+use solder_base::types::{OpOutcome, PutRequest, TxnOp, TxnRequest, limits, txn};
+use solder_device_logic::{DeviceName, KeyPart};
 use solder_mvcc::store;
 
 /// Returns `None` if the extra puts would make the transaction invalid: it writes `asked` itself,

@@ -50,11 +50,6 @@ fn problem_condition(
     let details = problem.to_string();
 
     match problem {
-        ControlProblem::LimitIgnored => {
-            let board = &name.board;
-            let fix = format!("upgrade Solder on {board}. Until then, the limit protects nothing");
-            conditions::LIMIT_IGNORED.with(details, fix)
-        }
         ControlProblem::LimitBroken(_) | ControlProblem::Blocked(Blocked::UnreadableLimit) => {
             let limit = state.and_then(|state| state.limit.as_deref());
             let repair = limit_repair(&output, problem, limit);

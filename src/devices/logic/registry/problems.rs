@@ -13,8 +13,6 @@ use crate::{
 /// A problem with the control of an output. In the messages, "it" is the output.
 #[derive(Clone, Debug, PartialEq, derive_more::Display)]
 pub enum ControlProblem {
-    #[display("its limit is ignored, because its board runs an older version of Solder")]
-    LimitIgnored,
     #[display("its limit {}", _0.predicate())]
     LimitBroken(BrokenAutomation),
     /// The rules want the output on, but this condition of its limit is unknown.

@@ -6,8 +6,7 @@ use super::DeviceRegistry;
 use super::board::BoardEntry;
 use super::device::DeviceEntry;
 use crate::{
-    AutomationStatuses, BoardList, DeviceKind, DeviceName, DeviceState, Feature, Health, Level,
-    UNKNOWN,
+    AutomationStatuses, BoardList, DeviceKind, DeviceName, DeviceState, Health, Level, UNKNOWN,
 };
 
 /// What keeps a board from updating a report.
@@ -41,10 +40,6 @@ impl DeviceRegistry {
     /// level after a command has ended. Version 0.1 does neither.
     pub(super) fn acknowledges(&self, board: &str) -> bool {
         self.is_local(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
-    }
-
-    pub fn supports(&self, _: &str, _: Feature) -> bool {
-        true
     }
 
     pub(crate) fn protocol(&self, board: &str) -> u64 {

@@ -33,8 +33,7 @@ mod view;
 
 use std::rc::Rc;
 
-pub use solder_base::pieces::{Disconnected, Rows, Sink};
-pub use solder_base::signal::Boxed;
+use solder_base::signal::Boxed;
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
