@@ -21,14 +21,16 @@ struct StatusReport {
     #[serde(skip)]
     totals: Vec<String>,
     #[serde(skip)]
-    web_ui_hint: String,
+    web_ui_hint: Option<String>,
 }
 
 impl Report for StatusReport {
     fn write_text(&self, output: &mut Output, _: Format) {
         write_status(output, &self.status, &self.totals);
-        output.line("");
-        output.single_line(&self.web_ui_hint);
+        if let Some(hint) = &self.web_ui_hint {
+            output.line("");
+            output.single_line(hint);
+        }
     }
 }
 
@@ -122,12 +124,9 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     let ReceivedStatus { status, json } = received;
 
     let needs_attention = status.conditions.iter().any(Condition::needs_attention);
-    session.printer().print(&StatusReport {
-        json,
-        status,
-        totals,
-        web_ui_hint: web_ui_hint(session),
-    })?;
+    let has_extensions = !Program::running().commands.is_empty();
+    let web_ui_hint = has_extensions.then(|| web_ui_hint(session));
+    session.printer().print(&StatusReport { json, status, totals, web_ui_hint })?;
 
     if needs_attention {
         return Err(CliError::silent(Status::Error).with_code(ErrorCode::Unhealthy));

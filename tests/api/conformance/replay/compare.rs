@@ -262,7 +262,7 @@ pub(super) fn truncate(text: &str) -> String {
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::api::conformance::step::Step;
+    use super::super::step::Step;
 
     /// Compares with a step that ignores `a[*].x` and `*.y`, and lets `ttl` differ by 2.
     fn count_differences(expected: Value, actual: Value) -> usize {

@@ -21,7 +21,7 @@ use super::stream::{BackgroundStream, Grouping};
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A step whose result differs from the recording.
-pub(super) struct Failure {
+pub(crate) struct Failure {
     step: String,
     pub(super) differences: Vec<String>,
 }

@@ -1,0 +1,44 @@
+//! The core depends on no extension.
+
+use std::fs;
+use std::process::Command;
+
+use test_support::repo_path;
+
+/// Returns the directories of this repository's crates that `package` is built from.
+fn local_dependencies(package: &str, edges: &str) -> Vec<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--offline", "--all-features", "--prefix=none", "--edges", edges]);
+    let output = cargo.args(["--package", package]).current_dir(repo_path("")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let root = format!("({}/", fs::canonicalize(repo_path("")).unwrap().display());
+    let tree = String::from_utf8(output.stdout).unwrap();
+    let paths = tree.lines().filter_map(|line| line.split_once(&root)?.1.split_once(')'));
+    paths.map(|(path, _)| path.to_owned()).collect()
+}
+
+#[test]
+fn solder_core_is_built_from_the_whole_core_and_the_client_only() {
+    let used = local_dependencies("solder-core", "normal,build");
+
+    for path in &used {
+        assert!(path.starts_with("src/core/") || path == "src/client", "the core uses {path}");
+    }
+    // So no crate of the core escapes the check above.
+    for entry in fs::read_dir(repo_path("src/core")).unwrap() {
+        let path = format!("src/core/{}", entry.unwrap().file_name().display());
+        assert!(used.contains(&path), "solder-core does not use {path}");
+    }
+}
+
+#[test]
+fn devices_and_services_do_not_use_each_other() {
+    for (package, other) in [("solder-devices", "src/services"), ("solder-services", "src/devices")]
+    {
+        let used = local_dependencies(package, "normal,build");
+
+        assert!(used.iter().any(|path| path == "src/core/api"), "{used:?}");
+        assert!(!used.iter().any(|path| path.starts_with(other)), "{package} uses {other}");
+    }
+}
