@@ -3,11 +3,15 @@
 //! `cargo test --test integration joining::` runs one subject. `docs/internals/testing.md`
 //! describes the other test programs.
 
+#[path = "core/api/mod.rs"]
 mod api;
+#[path = "core/cli/mod.rs"]
 mod cli;
+#[path = "core/cluster/mod.rs"]
 mod cluster;
 #[path = "core/config/mod.rs"]
 mod config;
+#[path = "core/daemon/mod.rs"]
 mod daemon;
 mod devices;
 #[expect(dead_code, reason = "tests need only the list of extensions")]

@@ -22,7 +22,7 @@ def tests_binary() -> str:
 
 
 def measure(solder: str) -> list[str]:
-    """Returns the cells of tests/cluster/joining/scale/table.rs, after the cluster's name."""
+    """Returns the cells of tests/core/cluster/joining/scale/table.rs, after the cluster's name."""
     variables = {"SOLDER_UNDER_TEST": solder, "CLUSTERS": CLUSTER, "SECONDS_IDLE": "10"}
     output = run(tests_binary(), "what_a_cluster_costs", "--quiet", "--include-ignored", "--nocapture", **variables)
     row = re.search(rf"\| {re.escape(CLUSTER)} \| (.*) \|", output)

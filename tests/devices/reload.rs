@@ -1,6 +1,6 @@
 //! Tests what a config reload does to the devices of the board `m0`. It must leave unchanged
 //! devices alone, and switch changed or removed outputs off before it replaces them.
-//! `tests/cli/reload.rs` tests the other settings.
+//! `tests/core/cli/reload.rs` tests the other settings.
 //!
 //! `reload` replaces the whole config. `PUMP` and `LAMP` configure outputs that are switched by the
 //! script `relay`, which a test can block or break. `board.calls(NAME)` lists the levels that it

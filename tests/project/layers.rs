@@ -21,26 +21,17 @@ struct LayeredDir {
 
 const LAYERS: &[LayeredDir] = &[
     LayeredDir {
-        path: "base",
+        path: "core/base",
         bottom_up: &[
             &["types", "system", "signal", "budget", "blocking"],
-            &["secret"],
+            &["secret", "pieces"],
             &["logging", "input"],
             &["tls", "dbus"],
         ],
     },
     LayeredDir { path: "client", bottom_up: &[&["types", "tls"], &["rpc"], &["client"]] },
     LayeredDir {
-        path: "raft_store",
-        bottom_up: &[
-            &["raft", "lease", "watch", "autopilot"],
-            &["wal", "store"],
-            &["replica", "snapshot"],
-            &["comparison"],
-        ],
-    },
-    LayeredDir {
-        path: "cluster",
+        path: "core/cluster",
         bottom_up: &[
             &["clock", "remedy"],
             &["auth"],
@@ -57,7 +48,7 @@ const LAYERS: &[LayeredDir] = &[
         ],
     },
     LayeredDir {
-        path: "device_logic/controller",
+        path: "devices/logic/controller",
         bottom_up: &[
             &["common", "saved"],
             &["conditions", "driver"],
@@ -75,15 +66,24 @@ const LAYERS: &[LayeredDir] = &[
     },
     LayeredDir {
         path: "tools",
-        bottom_up: &[&["problem"], &["mirror", "queue", "render", "singleton"]],
+        bottom_up: &[
+            &["problem", "argument_file"],
+            &["mirror", "queue", "render", "export"],
+            &["demo"],
+            &["commands"],
+        ],
     },
-    LayeredDir { path: "peer", bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]] },
     LayeredDir {
-        path: "api",
+        path: "core/peer",
+        bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]],
+    },
+    LayeredDir {
+        path: "core/api",
         bottom_up: &[
             // What all handlers share.
             &[
                 "Api",
+                "ExtensionRoute",
                 "routes",
                 "key_rules",
                 "key_writes",
@@ -94,14 +94,12 @@ const LAYERS: &[LayeredDir] = &[
                 "LARGE_VALUE_BYTES",
             ],
             &["codec"],
-            &["status"],
             &["auth", "board_calls"],
+            &["status"],
             &["calls", "lists"],
             &["rest", "discovery"],
-            &["devices"],
             &["monitoring"],
             &["overview"],
-            &["web_ui"],
         ],
     },
 ];
@@ -132,9 +130,9 @@ fn layers_import_only_lower_layers() {
 
 /// These crates compile beside the server, and leave the command line to `cli`.
 #[test]
-fn backup_and_tools_depend_on_neither_api_nor_daemon() {
-    for name in ["backup", "tools", "command", "config"] {
-        let manifest = read(repo_path("src").join(name).join("Cargo.toml"));
+fn backup_and_config_depend_on_neither_api_nor_daemon() {
+    for name in ["backup", "process", "config"] {
+        let manifest = read(repo_path("src/core").join(name).join("Cargo.toml"));
         for server in ["solder-api", "solder-daemon"] {
             assert!(!manifest.contains(server), "{name} depends on {server}");
         }
@@ -147,7 +145,7 @@ fn cli_output_does_not_import_commands() {
     let mut forbidden = aliases_of_cli_commands();
     forbidden.push("commands".to_owned());
 
-    let mut dependencies = dependencies_in("cli");
+    let mut dependencies = dependencies_in("core/cli");
     dependencies.retain(|dependency| dependency.from == "output");
     assert!(!dependencies.is_empty(), "found no imports in src/core/cli/output");
 
@@ -206,11 +204,12 @@ fn child_name<'a>(parent: &[String], path: &'a [String]) -> Option<&'a String> {
     path.strip_prefix(parent)?.first()
 }
 
-/// Returns `crate::a::b` for `src/CRATE/a/b.rs` and for `src/CRATE/a/b/mod.rs`.
+/// Returns `crate::a::b` for `CRATE/a/b.rs` and for `CRATE/a/b/mod.rs`.
 fn module_path(file: &Path) -> ModulePath {
-    let relative = file.strip_prefix(repo_path("src")).unwrap().with_extension("");
+    let crate_dir = file.ancestors().find(|dir| dir.join("Cargo.toml").exists()).unwrap();
+    let relative = file.strip_prefix(crate_dir).unwrap().with_extension("");
     let mut module = vec!["crate".to_owned()];
-    for name in relative.iter().skip(1) {
+    for name in &relative {
         if name != "mod" {
             module.push(name.to_string_lossy().into_owned());
         }
@@ -221,8 +220,11 @@ fn module_path(file: &Path) -> ModulePath {
 /// `Api::write` authorizes a client's write. No other code of the API may get around it.
 #[test]
 fn only_the_write_path_of_the_api_proposes_commands() {
-    for (path, code) in sources_without_tests("src/core/api") {
-        let is_write_path = path.ends_with("key_writes.rs") || path.ends_with("raw_commands.rs");
+    let dirs = ["src/core/api", "src/devices/api", "src/services/api", "src/web_ui"];
+    let write_path = ["key_writes.rs", "keys/writes.rs", "raw_commands.rs"];
+
+    for (path, code) in dirs.into_iter().flat_map(sources_without_tests) {
+        let is_write_path = write_path.iter().any(|file| path.ends_with(file));
         assert!(is_write_path || !code.contains(".propose"), "{}", path.display());
     }
 }

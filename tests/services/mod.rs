@@ -8,6 +8,7 @@ pub(crate) mod commands;
 mod consul;
 mod consul_checks;
 mod exposure;
+mod handlers;
 mod lease;
 mod lists;
 mod load;

@@ -32,7 +32,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Servers divide their long waits by this factor: see `solder_base::types::scaled_timeout`.
-/// `tests/cluster/real_time.rs` tests the real durations.
+/// `tests/core/cluster/real_time.rs` tests the real durations.
 pub const SPEEDUP: u32 = 3;
 const SPEEDUP_VARIABLE: &str = "SOLDER_TEST_SPEEDUP";
 

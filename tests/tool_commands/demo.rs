@@ -1,5 +1,5 @@
 //! What `solder demo` prints on a terminal. The demo runs a cluster on one machine, and prints
-//! instructions for trying it. The tests in `tests/cluster` cover the cluster itself.
+//! instructions for trying it. The tests in `tests/core/cluster` cover the cluster itself.
 //!
 //! The demo puts `n1 | ` before each log line of the member `n1`, and `-- | ` before its own.
 //!

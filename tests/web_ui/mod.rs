@@ -8,6 +8,7 @@ mod browser;
 mod chromium;
 mod client;
 mod fixtures;
+mod handlers;
 
 // Tests.
 mod boards;

@@ -5,7 +5,7 @@
 mod cluster;
 mod dependencies;
 mod refusals;
-#[path = "../../api/conformance/replay/mod.rs"]
+#[path = "../api/conformance/replay/mod.rs"]
 mod replay;
 
 use std::path::PathBuf;

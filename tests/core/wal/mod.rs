@@ -1,7 +1,7 @@
 //! Tests of the write-ahead log (WAL) on a simulated disk. Start with the golden scripts in
 //! `tests/core/scripts/wal`, which `script` runs and documents.
 //!
-//! `src/core/wal/lib.rs` describes the format. `tests/cluster/storage/wal_files` tests real
+//! `src/core/wal/lib.rs` describes the format. `tests/core/cluster/storage/wal_files` tests real
 //! files.
 
 mod batching;

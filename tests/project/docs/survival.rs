@@ -73,8 +73,8 @@ fn each_cell_has_a_test() {
         table.skip(2).map_while(|row| row.split('|').nth(1)).map(str::trim).collect();
     assert_eq!(faults, CELLS.iter().map(|(fault, _)| *fault).collect::<Vec<_>>());
 
-    let mut files = files_with_extension("tests/cluster", "rs");
-    files.extend(files_with_extension("tests/cli/recovery", "rs"));
+    let mut files = files_with_extension("tests/core/cluster", "rs");
+    files.extend(files_with_extension("tests/core/cli/recovery", "rs"));
     let code: String = files.iter().map(read).collect();
     for (fault, tests) in CELLS {
         for test in tests {

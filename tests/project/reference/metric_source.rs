@@ -61,7 +61,8 @@ pub(super) struct Metric {
 /// because the page would lack it.
 pub(super) fn metrics_in_source() -> BTreeMap<String, Metric> {
     let mut metrics = BTreeMap::new();
-    for (path, code) in sources_without_tests("src/core/api") {
+    let dirs = ["src/core/api", "src/devices/api", "src/services/api"];
+    for (path, code) in dirs.into_iter().flat_map(sources_without_tests) {
         let uses_writer = code.contains("MetricsWriter") && !path.ends_with("codec/prometheus.rs");
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             if let Some((name, metric)) = parse_row(line) {

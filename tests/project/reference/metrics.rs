@@ -87,7 +87,7 @@ fn metrics_page_is_up_to_date() {
     }
 
     assert!(remaining.is_empty(), "no entry of METRIC_GROUPS matches {:?}", remaining.keys());
-    assert_page_is_current("metrics", "the rows of metrics! in src/core/api", &blocks);
+    assert_page_is_current("metrics", "the rows of metrics! in the api folders of src", &blocks);
 }
 
 /// Returns whether a line of code has a string that starts like the name of a metric.

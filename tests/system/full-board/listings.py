@@ -67,8 +67,8 @@ def consul_paths() -> list[str]:
 
 
 def web_ui_paths() -> list[str]:
-    paths = []
-    for file in ("src/core/api/web_ui/mod.rs", "src/core/api/overview/mod.rs"):
+    paths = ["/page/past"]
+    for file in ("src/web_ui/lib.rs", "src/core/api/overview/mod.rs"):
         [router] = find_in(file, r"fn handle_get\(.*?^}")
         paths += [f"/page{path}" for path in re.findall(r'"(/[\w/-]+)"', router)]
     return sorted(set(paths))

@@ -1,5 +1,5 @@
 //! The contents of a discovery token, and the transaction that adds a member. This file does no
-//! I/O, so that `tests/cluster/joining/simulation` can try every order of events.
+//! I/O, so that `tests/core/cluster/joining/simulation` can try every order of events.
 //!
 //! A *token* is the ID in a discovery URL. The boards of a new cluster register under it to find
 //! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and

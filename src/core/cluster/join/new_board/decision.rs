@@ -12,7 +12,7 @@
 //!   this board was given a different URL. So if there are foreign registrations, a single board
 //!   never founds a cluster.
 //!
-//! This module does no I/O. `tests/cluster/joining/simulation` runs it against the service's own
+//! This module does no I/O. `tests/core/cluster/joining/simulation` runs it against the service's own
 //! logic, with injected faults.
 
 use solder_peer::PeerUrl;

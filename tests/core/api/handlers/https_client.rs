@@ -9,22 +9,22 @@ use super::fixture::ApiFixture;
 
 /// The beginning of a response. That is all of a short response, or the first message of a stream.
 #[derive(Debug)]
-pub(super) struct HttpsResponse {
-    pub(super) status: u16,
+pub(crate) struct HttpsResponse {
+    pub(crate) status: u16,
     head: String,
     /// Includes the chunk sizes, if the body is chunked.
-    pub(super) body: String,
+    pub(crate) body: String,
 }
 
 impl HttpsResponse {
     /// `name` is case-sensitive.
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         raw_header(&self.head, name)
     }
 }
 
 impl ApiFixture {
-    pub(super) fn send_https(
+    pub(crate) fn send_https(
         &self,
         method: &str,
         path: &str,
@@ -35,7 +35,7 @@ impl ApiFixture {
     }
 
     /// Sends a request with `credential` in its `Authorization` header.
-    pub(super) fn send_https_as(
+    pub(crate) fn send_https_as(
         &self,
         credential: &str,
         method: &str,
@@ -46,7 +46,7 @@ impl ApiFixture {
     }
 }
 
-pub(super) fn send_over(
+pub(crate) fn send_over(
     stream: &mut TlsStream,
     method: &str,
     path: &str,

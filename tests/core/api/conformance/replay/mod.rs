@@ -112,7 +112,7 @@ fn is_only_timeout_advice(failure: &Failure) -> bool {
 
 pub(crate) fn load_cases() -> Vec<Case> {
     let mut cases = Vec::new();
-    for entry in fs::read_dir(repo_path("tests/api/conformance/cases")).unwrap() {
+    for entry in fs::read_dir(repo_path("tests/core/api/conformance/cases")).unwrap() {
         cases.push(Case::load(&entry.unwrap().path()));
     }
     cases.sort_by(|a, b| a.name.cmp(&b.name));

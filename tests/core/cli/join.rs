@@ -1,7 +1,7 @@
 //! `solder join` writes an invite URL to the service's config file, restarts the service, and waits
 //! until the server is a member.
 //!
-//! No real join happens here: `tests/cluster/joining` covers that. The fake systemd reports a fixed
+//! No real join happens here: `tests/core/cluster/joining` covers that. The fake systemd reports a fixed
 //! state, and an ordinary server responds at the service's address.
 //!
 //! An invite URL, `https://HOST/join/ID#SECRET.PIN`, lets a new board join a cluster. It is stored

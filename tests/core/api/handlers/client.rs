@@ -16,9 +16,9 @@ use test_support::{prometheus, wait};
 use super::fixture::ApiFixture;
 
 #[derive(Debug)]
-pub(super) struct JsonResponse {
-    pub(super) status: u16,
-    pub(super) body: Value,
+pub(crate) struct JsonResponse {
+    pub(crate) status: u16,
+    pub(crate) body: Value,
 }
 
 impl From<Response> for JsonResponse {
@@ -28,11 +28,11 @@ impl From<Response> for JsonResponse {
 }
 
 impl ApiFixture {
-    pub(super) fn connect(&self) -> Connection {
+    pub(crate) fn connect(&self) -> Connection {
         Connection::open(self.address).unwrap()
     }
 
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         method: &str,
         path: &str,
@@ -44,35 +44,35 @@ impl ApiFixture {
 
     /// Sends a request that must succeed, and returns the response body.
     #[track_caller]
-    pub(super) fn send_ok(&self, method: &str, path: &str, body: impl AsRef<[u8]>) -> String {
+    pub(crate) fn send_ok(&self, method: &str, path: &str, body: impl AsRef<[u8]>) -> String {
         let response = self.send(method, path, &[], body);
         assert_eq!(response.status, 200, "{method} {path}: {}", response.text());
         response.text().to_owned()
     }
 
-    pub(super) fn get(&self, path: &str) -> Response {
+    pub(crate) fn get(&self, path: &str) -> Response {
         self.send("GET", path, &[], "")
     }
 
     /// Sends a GET request that must succeed.
     #[track_caller]
-    pub(super) fn get_json(&self, path: &str) -> Value {
+    pub(crate) fn get_json(&self, path: &str) -> Value {
         serde_json::from_str(&self.send_ok("GET", path, "")).unwrap()
     }
 
     /// Makes a JSON call that may fail.
-    pub(super) fn try_call(&self, path: &str, body: impl Display) -> JsonResponse {
+    pub(crate) fn try_call(&self, path: &str, body: impl Display) -> JsonResponse {
         self.send("POST", path, &[], body.to_string()).into()
     }
 
     /// Makes a JSON call that must succeed.
     #[track_caller]
-    pub(super) fn call(&self, path: &str, body: impl Display) -> Value {
+    pub(crate) fn call(&self, path: &str, body: impl Display) -> Value {
         serde_json::from_str(&self.send_ok("POST", path, body.to_string())).unwrap()
     }
 
     /// Sends a request without waiting for the response.
-    pub(super) fn start_request(
+    pub(crate) fn start_request(
         &self,
         method: &str,
         path: &str,
@@ -86,7 +86,7 @@ impl ApiFixture {
 
     /// Sends a request that must succeed, and reads only the head of its response.
     #[track_caller]
-    pub(super) fn open_stream(
+    pub(crate) fn open_stream(
         &self,
         method: &str,
         path: &str,
@@ -101,26 +101,26 @@ impl ApiFixture {
 
     /// Opens a watch stream, and sends all of `requests` on it.
     #[track_caller]
-    pub(super) fn watch(&self, requests: &[Value]) -> Connection {
+    pub(crate) fn watch(&self, requests: &[Value]) -> Connection {
         let body: String = requests.iter().map(Value::to_string).collect();
         self.open_stream("POST", "/v3/watch", &[], body)
     }
 
     /// Returns the value of a metric that has no labels.
-    pub(super) fn metric(&self, name: &str) -> Option<f64> {
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         let metrics = self.send_ok("GET", "/metrics", "");
         prometheus::check(&metrics);
         prometheus::value(&metrics, name)
     }
 
-    pub(super) fn wait_for_watch_streams(&self, count: u32) {
+    pub(crate) fn wait_for_watch_streams(&self, count: u32) {
         wait::until("the watch streams are open", || {
             self.metric("etcd_debugging_mvcc_watch_stream_total") == Some(count.into())
         });
     }
 
     #[track_caller]
-    pub(super) fn put(&self, key: &str, value: &str) {
+    pub(crate) fn put(&self, key: &str, value: &str) {
         self.call(
             "/v3/kv/put",
             json!({"key": b64(key.as_bytes()), "value": b64(value.as_bytes())}),
@@ -128,7 +128,7 @@ impl ApiFixture {
     }
 
     /// Stores `value` under each key, in transactions of 100 keys.
-    pub(super) fn put_all(&self, keys: impl IntoIterator<Item = String>, value: &str) {
+    pub(crate) fn put_all(&self, keys: impl IntoIterator<Item = String>, value: &str) {
         let value = b64(value.as_bytes());
         let mut puts = Vec::new();
         for key in keys {
@@ -139,30 +139,30 @@ impl ApiFixture {
         }
     }
 
-    pub(super) fn keys_with_prefix(&self, prefix: &str) -> Vec<String> {
+    pub(crate) fn keys_with_prefix(&self, prefix: &str) -> Vec<String> {
         let response = self.call("/v3/kv/range", prefix_range(prefix));
         items(&response["kvs"]).iter().map(|kv| decode_text(&kv["key"])).collect()
     }
 
     #[track_caller]
-    pub(super) fn grant_lease(&self, id: i64, ttl_s: i64) {
+    pub(crate) fn grant_lease(&self, id: i64, ttl_s: i64) {
         self.call("/v3/lease/grant", json!({"ID": id, "TTL": ttl_s}));
     }
 
     #[track_caller]
-    pub(super) fn revoke_lease(&self, id: i64) {
+    pub(crate) fn revoke_lease(&self, id: i64) {
         self.call("/v3/lease/revoke", json!({"ID": id}));
     }
 
     /// Returns the IDs of the leases that clients can see.
-    pub(super) fn lease_ids(&self) -> Vec<i64> {
+    pub(crate) fn lease_ids(&self) -> Vec<i64> {
         let response = self.call("/v3/lease/leases", "{}");
         items(&response["leases"]).iter().map(|lease| int64(&lease["ID"])).collect()
     }
 
     /// Creates an access token, and returns it in the form `NAME.SECRET`.
     #[track_caller]
-    pub(super) fn create_access_token(&self, request: Value) -> String {
+    pub(crate) fn create_access_token(&self, request: Value) -> String {
         let response = self.call("/v3/cluster/access", &request);
 
         // The URL ends with `#SECRET.FINGERPRINT`.
@@ -173,28 +173,28 @@ impl ApiFixture {
 }
 
 /// Returns the items of a list. etcd's JSON omits a list that is empty.
-pub(super) fn items(list: &Value) -> &[Value] {
+pub(crate) fn items(list: &Value) -> &[Value] {
     if list.is_null() { &[] } else { list.as_array().unwrap() }
 }
 
 /// Parses a 64-bit integer. etcd's JSON sends it as a string, and omits it if it is zero.
-pub(super) fn int64(number: &Value) -> i64 {
+pub(crate) fn int64(number: &Value) -> i64 {
     test_support::client::number(number).unwrap()
 }
 
 /// Decodes a key or value from base64.
-pub(super) fn decode_text(field: &Value) -> String {
+pub(crate) fn decode_text(field: &Value) -> String {
     String::from_utf8(unb64(field).unwrap()).unwrap()
 }
 
 /// Returns the `key` and `range_end` fields that select all keys with this prefix.
-pub(super) fn prefix_range(prefix: &str) -> Value {
+pub(crate) fn prefix_range(prefix: &str) -> Value {
     let end = test_support::client::prefix_end(prefix.as_bytes());
     json!({"key": b64(prefix.as_bytes()), "range_end": b64(&end)})
 }
 
 /// Returns `object` with the fields of `extra` added.
-pub(super) fn with_fields(mut object: Value, extra: Value) -> Value {
+pub(crate) fn with_fields(mut object: Value, extra: Value) -> Value {
     for (name, value) in extra.as_object().unwrap() {
         object[name] = value.clone();
     }
@@ -203,7 +203,7 @@ pub(super) fn with_fields(mut object: Value, extra: Value) -> Value {
 
 /// Replaces each `<text>` with the base64 of `text`, so that tables of requests stay readable.
 /// `<\0>` stands for the zero byte, which etcd uses for an unbounded range.
-pub(super) fn encode_placeholders(template: &str) -> String {
+pub(crate) fn encode_placeholders(template: &str) -> String {
     let mut result = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once('<') {
@@ -216,7 +216,7 @@ pub(super) fn encode_placeholders(template: &str) -> String {
 }
 
 /// Returns the declarations of all JSON calls that are not streams.
-pub(super) fn unary_calls() -> Vec<solder_api::CallInfo> {
+pub(crate) fn unary_calls() -> Vec<solder_api::CallInfo> {
     let mut calls: Vec<_> = solder_api::calls().collect();
     calls.retain(|call| matches!(call.target.kind, Kind::Read | Kind::Write));
     assert!(calls.iter().all(|call| call.target != WatchRequest::TARGET));

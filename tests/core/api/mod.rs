@@ -3,7 +3,7 @@
 
 mod conformance;
 mod differential;
-mod handlers;
+pub(crate) mod handlers;
 mod key_watch;
 mod openapi;
 mod overload;

@@ -1,5 +1,5 @@
 //! Tests `solder watch` against a real server. `recovery` covers restarts, compactions and
-//! restores. `tests/cli/stream_failover.rs` tests how a watch moves between endpoints.
+//! restores. `tests/core/cli/stream_failover.rs` tests how a watch moves between endpoints.
 
 mod commands;
 mod recovery;

@@ -10,7 +10,7 @@ use test_support::{Cli, Process, Server, assert_contains};
 const IS_EXAMPLE_VAR: &str = "TEST_RUNS_EXAMPLE";
 
 mod leader {
-    include!("../../../examples/leader.rs");
+    include!("../../../../examples/leader.rs");
 
     pub(super) fn run() {
         main().unwrap();
@@ -18,7 +18,7 @@ mod leader {
 }
 
 mod settings {
-    include!("../../../examples/settings.rs");
+    include!("../../../../examples/settings.rs");
 
     pub(super) fn run() {
         main().unwrap();

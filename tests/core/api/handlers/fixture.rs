@@ -25,20 +25,20 @@ use test_support::wait;
 
 /// The key of an invitation, which permits a new board to join. Keys below `/_solder/` and their
 /// leases are private: the API hides them from clients.
-pub(super) const INVITATION_KEY: &str = "/_solder/join/0123456789abcdef";
-pub(super) const INVITATION_LEASE: LeaseId = LeaseId(77);
+pub(crate) const INVITATION_KEY: &str = "/_solder/join/0123456789abcdef";
+pub(crate) const INVITATION_LEASE: LeaseId = LeaseId(77);
 
 #[derive(Default)]
-pub(super) struct FixtureConfig {
-    pub(super) api: solder_api::Options,
-    pub(super) http: solder_http::Options,
+pub(crate) struct FixtureConfig {
+    pub(crate) api: solder_api::Options,
+    pub(crate) http: solder_http::Options,
     /// Stores [`INVITATION_KEY`] at revision 2, attached to [`INVITATION_LEASE`].
-    pub(super) has_invitation: bool,
+    pub(crate) has_invitation: bool,
 }
 
 /// A running API server. Dropping it stops the server.
-pub(super) struct ApiFixture {
-    pub(super) address: SocketAddr,
+pub(crate) struct ApiFixture {
+    pub(crate) address: SocketAddr,
     /// Closing this channel stops the server.
     stop_signal: Sender<()>,
     thread: Option<JoinHandle<()>>,
@@ -46,26 +46,26 @@ pub(super) struct ApiFixture {
 }
 
 impl ApiFixture {
-    pub(super) fn start() -> ApiFixture {
+    pub(crate) fn start() -> ApiFixture {
         ApiFixture::with_config(FixtureConfig::default())
     }
 
-    pub(super) fn with_options(api: solder_api::Options) -> ApiFixture {
+    pub(crate) fn with_options(api: solder_api::Options) -> ApiFixture {
         ApiFixture::with_config(FixtureConfig { api, ..FixtureConfig::default() })
     }
 
-    pub(super) fn with_limits(limits: solder_http::Limits) -> ApiFixture {
+    pub(crate) fn with_limits(limits: solder_http::Limits) -> ApiFixture {
         let http = solder_http::Options { limits, ..solder_http::Options::default() };
         ApiFixture::with_config(FixtureConfig { http, ..FixtureConfig::default() })
     }
 
-    pub(super) fn with_invitation() -> ApiFixture {
+    pub(crate) fn with_invitation() -> ApiFixture {
         ApiFixture::with_config(FixtureConfig { has_invitation: true, ..FixtureConfig::default() })
     }
 
     /// Also serves HTTPS, on the same port. The API requires an access token over HTTPS, but not
     /// over plain HTTP from this machine.
-    pub(super) fn with_https() -> ApiFixture {
+    pub(crate) fn with_https() -> ApiFixture {
         // The empty list holds the CAs for client certificates. Without a CA, the server never asks
         // for a certificate, so `requires_certificate` has no effect.
         let policy = ClientPolicy { requires_certificate: true, ..ClientPolicy::default() };
@@ -75,7 +75,7 @@ impl ApiFixture {
     }
 
     /// Starts the server, and waits until it can serve reads.
-    pub(super) fn with_config(config: FixtureConfig) -> ApiFixture {
+    pub(crate) fn with_config(config: FixtureConfig) -> ApiFixture {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_owned();
         let (stop_signal, stop_receiver) = smol::channel::bounded(1);
@@ -88,7 +88,7 @@ impl ApiFixture {
     }
 
     /// Starts the shutdown, without waiting for it.
-    pub(super) fn signal_stop(&self) {
+    pub(crate) fn signal_stop(&self) {
         self.stop_signal.close();
     }
 }

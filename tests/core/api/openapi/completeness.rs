@@ -16,11 +16,15 @@ use test_support::{Server, repo_path, require};
 use super::document::DOCUMENT;
 
 /// The web UI's private routes, Consul's API, the 404 for etcd v2, and etcd's old prefix for `/v3/`.
-const UNDESCRIBED_ROUTES: [&str; 4] = ["/page", "/v1", "/v2/keys", "/v3beta/"];
+const UNDESCRIBED_ROUTES: [&str; 5] = ["/page", "/page/past", "/v1", "/v2/keys", "/v3beta/"];
 
-/// Returns the code of a file in `src/core/api`, without comments and unit tests.
+/// The files that map paths to handlers.
+const ROUTERS: [&str; 3] =
+    ["src/core/api/routes.rs", "src/devices/api/mod.rs", "src/services/api/mod.rs"];
+
+/// Returns the code of a file, without comments and unit tests.
 fn read_source(file: &str) -> String {
-    let text = fs::read_to_string(repo_path("src/core/api").join(file)).expect(file);
+    let text = fs::read_to_string(repo_path(file)).expect(file);
     let lines = text.lines().take_while(|line| *line != "#[cfg(test)]");
     let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
     code.join("\n")
@@ -37,25 +41,27 @@ fn described_paths() -> &'static Map<String, Value> {
 
 #[test]
 fn every_public_route_is_described() {
-    let source = read_source("routes.rs");
+    let source = ROUTERS.map(read_source).concat();
     let mut routes: Vec<&str> = string_literals(&source).collect();
     // Keep the literals that are paths, but not format strings.
     routes.retain(|text| text.starts_with('/') && !text.contains('{'));
     routes.retain(|route| !UNDESCRIBED_ROUTES.contains(route));
-    assert!(routes.contains(&"/metrics") && routes.contains(&"/kv/"), "the routes have moved");
+    for known in ["/metrics", "/kv/", "/devices", "/services"] {
+        assert!(routes.contains(&known), "the route {known} has moved");
+    }
 
     for route in routes {
         // A route such as `/kv/` is described as `/kv/{key}`.
         let prefix = format!("{}/", route.trim_end_matches('/'));
         let is_described =
             described_paths().keys().any(|path| path == route || path.starts_with(&prefix));
-        assert!(is_described, "describe {route} in tests/api/openapi/rest");
+        assert!(is_described, "describe {route} in tests/core/api/openapi/rest");
     }
 }
 
 #[test]
 fn every_readiness_check_is_described() {
-    let source = read_source("routes.rs");
+    let source = read_source("src/core/api/routes.rs");
 
     for line in source.lines().filter(|line| line.trim_start().starts_with("ProbeCheck::")) {
         for check in string_literals(line) {
@@ -102,12 +108,12 @@ fn accepted_parameters(source: &str) -> Vec<&str> {
 #[test]
 fn every_query_parameter_is_described() {
     for (prefix, file) in [
-        ("/kv", "rest/keys.rs"),
-        ("/services", "rest/services.rs"),
-        ("/services", "rest/drains.rs"),
-        ("/prometheus", "rest/prometheus.rs"),
-        ("/self", "rest/self_info.rs"),
-        ("/devices", "devices/rest.rs"),
+        ("/kv", "src/core/api/rest/keys.rs"),
+        ("/services", "src/services/api/services.rs"),
+        ("/services", "src/services/api/drains.rs"),
+        ("/prometheus", "src/services/api/prometheus.rs"),
+        ("/self", "src/services/api/self_info.rs"),
+        ("/devices", "src/devices/api/routes/rest.rs"),
     ] {
         let source = read_source(file);
         let accepted = accepted_parameters(&source);

@@ -1,5 +1,5 @@
 //! `solder demo` runs a cluster of child processes, named `n1`, `n2` and so on, with simulated
-//! devices and services. `tests/cli/demo.rs` tests what it prints.
+//! devices and services. `tests/tool_commands/demo.rs` tests what it prints.
 //!
 //! A device is a GPIO input or output. The key `devices/BOARD/NAME` holds its state, and the key
 //! `info` below it holds details as JSON. `services/SERVICE/BOARD` holds the address of a service.

@@ -12,7 +12,7 @@ mod replay;
 use std::collections::BTreeSet;
 use std::thread;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use test_support::client::b64;
 use test_support::http::{Connection, Request, Stream};
 use test_support::program::is_etcd;

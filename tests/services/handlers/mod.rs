@@ -1,0 +1,4 @@
+//! The routes of services, served by a member in this process.
+
+mod instances;
+mod rest;
