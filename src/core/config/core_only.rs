@@ -6,10 +6,12 @@
 
 use crate::file::{self, FileError, LineError, TomlValueError};
 use crate::profile::is_core_key;
-use crate::{ConfigError, HostInfo, Key, Sections};
+use crate::{ConfigError, HostInfo, Key, Sections, SettingsReader, ValueError};
 
 /// Follows an error about an unknown setting, in a program without extensions.
 pub const USE_SOLDER: &str = "This program has no devices or services. For those, use `solder`";
+
+const ALERT_KEY: &str = "on-alert";
 
 /// The names after `SOLDER_` that are no settings of the server: the client options, and what the
 /// server and its build set for themselves.
@@ -46,11 +48,13 @@ pub fn is_extension_variable(name: &str) -> bool {
     !is_known
 }
 
-/// Returns true if a config file or a board profile has a table, or a key that the core does not
-/// know.
+/// Returns true if a config file or a board profile has a table, a key that the core does not
+/// know, or `on-alert`.
 pub fn has_extension_settings(file: &[u8]) -> bool {
+    let needs_extension = |key: &str| !is_core_key(key) || key.eq_ignore_ascii_case(ALERT_KEY);
+
     match file::parse_entries(file, Sections::NONE) {
-        Ok(entries) => entries.iter().any(|entry| !is_core_key(&entry.key)),
+        Ok(entries) => entries.iter().any(|entry| needs_extension(&entry.key)),
         Err(error) => may_need_extension(&error),
     }
 }
@@ -65,6 +69,14 @@ pub(crate) fn check_variables(host: &HostInfo) -> Result<(), ConfigError> {
         if !text.is_empty() && is_extension_variable(name) {
             return Err(ConfigError::ExtensionVariable { name: name.clone() });
         }
+    }
+    Ok(())
+}
+
+/// One elected board sends the alerts of the whole cluster. It must know every kind of problem.
+pub(crate) fn check_alerts(reader: &SettingsReader<'_>) -> Result<(), ConfigError> {
+    if reader.raw.sections.is_empty() && !reader.is_empty(ALERT_KEY) {
+        return Err(reader.error(ALERT_KEY, ValueError::AlertsWithoutExtensions));
     }
     Ok(())
 }
@@ -139,6 +151,13 @@ mod tests {
         for variable in ["SOLDER_VOTERS", "SOLDER_ENDPOINTS", "SOLDER_LOCK_KEY"] {
             resolve("name", "shed", variable).unwrap();
         }
+    }
+
+    #[test]
+    fn rejects_alerts() {
+        let error = resolve("on-alert", "/bin/true", "HOME").unwrap_err();
+        assert!(error.starts_with("--on-alert: one board sends the alerts"), "{error}");
+        assert!(has_extension_settings(b"on-alert = '/bin/true'"));
     }
 
     #[test]

@@ -185,6 +185,12 @@ pub enum ValueError {
     #[error(transparent)]
     Url(#[from] UrlError),
 
+    #[error(
+        "one board sends the alerts of the whole cluster, and this program would miss those of \
+         devices and services. Use `solder`, or remove this setting"
+    )]
+    AlertsWithoutExtensions,
+
     // The member and its cluster.
     #[error("a member needs a name")]
     EmptyName,

@@ -19,8 +19,8 @@ use crate::raw::RawSettings;
 use crate::reader::{SettingsReader, SettingsReport, parse_bool};
 use crate::{
     BoardFacts, BoardSettings, ExtensionSettings, Handling, HostInfo, IntegrationSettings,
-    ProgramSettings, Settings, Stage, clients, cluster, endurance, member, peers, store, tls,
-    writers,
+    ProgramSettings, Settings, Stage, clients, cluster, core_only, endurance, member, peers, store,
+    tls, writers,
 };
 
 /// Returns the effective settings, and their sources for `solder check-config`. Stops at the first
@@ -132,6 +132,7 @@ fn has_board_keys(data_dir: &Path) -> bool {
 }
 
 fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, ConfigError> {
+    core_only::check_alerts(reader)?;
     reader.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
 }
 
