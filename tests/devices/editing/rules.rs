@@ -58,7 +58,7 @@ fn a_short_name_must_be_unique() {
 /// `gpio combine` sets the mode that merges several rules for one output.
 #[test]
 #[ignore = "slow"]
-fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
+fn competing_rules_are_listed_until_a_mode_is_chosen() {
     let board = start_board();
     let schedule = "gpio schedule house/heater --from 01:00 --to 02:00";
     board.cli.ok(THERMOSTAT);

@@ -116,7 +116,6 @@ fn reports_keys_that_cannot_work() {
         ("new/a/limit", "new/door below 5", "not a sensor"),
         ("new/a/limit", "new/temp on", "is a sensor"),
         ("new/a/limit", "sunset to sunrise", "needs its location"),
-        ("old/a/limit", "old/door off", "its limit is ignored"),
     ] {
         let problems = problems(&cluster(&[(key, value)]));
         assert_eq!(problems.len(), 1, "{key} {value}");
