@@ -26,7 +26,9 @@ prepare() {
 }
 
 # conda_install DIRECTORY PACKAGE...: installs programs that Debian lacks from conda-forge, unless they are there.
-conda_install() {
+conda_install() { with_lock "${1%/*}" create_conda_environment "$@"; }
+
+create_conda_environment() {
     local directory=$1
     shift
     [ ! -f "$directory/.ready" ] || return 0

@@ -19,7 +19,7 @@ use crate::http::find_header;
 use crate::json_schema::{resolve, validate};
 use crate::repo_path;
 
-/// The published description. `tests/core/api/openapi` checks that it is current.
+/// The published description. `tests/project/openapi` checks that it is current.
 pub static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     let text = fs::read_to_string(repo_path("docs/openapi.json")).expect("docs/openapi.json");
     serde_json::from_str(&text).expect("valid JSON")

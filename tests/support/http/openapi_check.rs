@@ -54,7 +54,7 @@ fn or_panic<T>(checked: Result<T, String>) -> T {
     checked.unwrap_or_else(|problem| {
         panic!(
             "{problem}\nThe response contradicts the OpenAPI description. Fix the server, or the \
-             description in tests/core/api/openapi."
+             description in tests/project/openapi."
         )
     })
 }

@@ -29,8 +29,6 @@ mod scope;
 
 use std::time::Duration;
 
-pub use solder_base::types::reserved::MIRROR_PREFIX;
-
 pub use self::credential::{
     Credential, SECRET_BYTES, TokenSecret, is_basic, parse_basic, parse_bearer,
 };

@@ -20,8 +20,6 @@ pub(crate) mod storage_failure;
 pub mod store_crashes;
 pub mod swap;
 
-pub use solder_base::secret::random_secret;
-
 pub use self::addresses::{
     addresses, distinct, is_advertisable, is_local_url, mdns_source_addresses, networks,
     primary_address, source_address_for, urls_for_name,

@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, JSON, array_of, boolean, integer, map_of, object, path_parameter, query_flag,
     query_parameter, schema_ref, string, string_enum,
 };

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::operation::Operation;
 use super::services::{service_name, tag_filter};
-use crate::api::openapi::builders::{Annotate as _, array_of, map_of, object, string};
+use crate::project::openapi::builders::{Annotate as _, array_of, map_of, object, string};
 
 pub(super) fn add_paths(paths: &mut Value) {
     let boards = Operation::new("Prometheus_Boards", "Lists all boards")

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, array_of, boolean, map_of, nullable_string, object, string,
 };
 

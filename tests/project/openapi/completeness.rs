@@ -55,7 +55,7 @@ fn every_public_route_is_described() {
         let prefix = format!("{}/", route.trim_end_matches('/'));
         let is_described =
             described_paths().keys().any(|path| path == route || path.starts_with(&prefix));
-        assert!(is_described, "describe {route} in tests/core/api/openapi/rest");
+        assert!(is_described, "describe {route} in tests/project/openapi/rest");
     }
 }
 

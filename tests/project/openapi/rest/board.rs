@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, JSON, TEXT, array_of, boolean, integer, map_of, object,
     path_parameter_with_slashes, query_parameter, response, schema_ref, string,
 };

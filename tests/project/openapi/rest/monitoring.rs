@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, JSON, TEXT, array_of, boolean, object, query_parameter, response, string,
     string_enum, text_response,
 };
-use crate::api::openapi::errors::text_errors;
+use crate::project::openapi::errors::text_errors;
 
 /// A route that runs several health checks. Each check also has its own route below it.
 struct Probe {

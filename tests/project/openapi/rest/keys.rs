@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, BINARY, JSON, base64, header_parameter, integer, object,
     path_parameter_with_slashes, query_flag, query_parameter, response, schema_ref, string,
     text_response,

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{Annotate as _, map_of};
+use crate::project::openapi::builders::{Annotate as _, map_of};
 
 pub(super) fn add_paths(paths: &mut Value) {
     let document = map_of(json!({})).doc("An OpenAPI 3.1 document.");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::operation::Operation;
 use super::services::service_name;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, array_of, nullable_string, object, path_parameter, query_parameter, string,
 };
 

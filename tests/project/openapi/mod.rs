@@ -21,7 +21,7 @@ use test_support::{Server, golden, repo_path, require};
 fn the_published_description_is_current() {
     let text = pretty::format(&document::DOCUMENT) + "\n";
 
-    let advice = "Run `UPDATE_GOLDENFILES=1 cargo test --test integration api::openapi`.";
+    let advice = "Run `UPDATE_GOLDENFILES=1 cargo test --test integration project::openapi`.";
     golden::assert_file("docs/openapi.json", &text, advice);
 }
 

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::api::openapi::builders::{JSON, TEXT, response, string, text_response};
-use crate::api::openapi::errors::{ErrorFormat, error_responses};
+use crate::project::openapi::builders::{JSON, TEXT, response, string, text_response};
+use crate::project::openapi::errors::{ErrorFormat, error_responses};
 
 pub(super) struct Operation {
     json: Value,

@@ -7,11 +7,11 @@
 use serde_json::{Value, json};
 
 use super::operation::Operation;
-use crate::api::openapi::builders::{
+use crate::project::openapi::builders::{
     Annotate as _, array_of, boolean, integer, map_of, object, path_parameter_with_slashes,
     query_flag, query_parameter, schema_ref, string, string_enum,
 };
-use crate::api::openapi::errors::{ErrorFormat, error_responses};
+use crate::project::openapi::errors::{ErrorFormat, error_responses};
 
 pub(super) fn add_paths(paths: &mut Value) {
     paths["/devices"] = json!({"get": list_devices()});
