@@ -36,8 +36,6 @@ mod settings;
 mod singletons;
 pub mod views;
 
-pub use solder_base::types::TASK_ERRORS_PREFIX;
-
 pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
 pub use self::budget::CatalogBudget;

@@ -23,7 +23,7 @@ import { isAlerting, isOutdated } from "./state.js";
 
 /** @param {Device} device */
 function canControl(device) {
-  return device.kind === "output" && !device.isOldBoard && !isOutdated(device) && canSwitch(device);
+  return device.kind === "output" && !isOutdated(device) && canSwitch(device);
 }
 
 /** @param {Device} device */
@@ -86,7 +86,7 @@ export function overrideView(device) {
   /** @param {Device} current */
   function update(current) {
     device = current;
-    const { conditions, control, limit, isOldBoard } = device;
+    const { conditions, control, limit } = device;
     const override = findOpinion(control, "override");
 
     // None of the buttons stands for a plain command or a timer.
@@ -99,7 +99,7 @@ export function overrideView(device) {
 
     // The date is an input because an end is described as "today" or "tomorrow".
     const today = new Date().toDateString();
-    const inputs = [conditions, control, limit, isOldBoard, isOutdated(device), today];
+    const inputs = [conditions, control, limit, isOutdated(device), today];
     const priorities = cached("priorities", inputs, () => priorityView(device));
     const hasRules = canControl(device) && findOpinion(control, "rules");
     const hasSelector = hasRules || (canControl(device) && override);
@@ -129,7 +129,7 @@ export function ruleActionsView(device) {
   /** @param {Device} current */
   function update(current) {
     device = current;
-    const mode = !device.isOldBoard && describeCombine(device);
+    const mode = describeCombine(device);
 
     rule.hidden = !canWriteDevice(device.id, "rule/");
     limit.hidden = device.limit !== undefined || !canEdit(device, "limit");

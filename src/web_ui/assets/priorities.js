@@ -51,7 +51,6 @@ import { isOutdated } from "./state.js";
  * @property {{ min: number, max: number, step: number, max_age_ms?: number }} [number]
  * @property {string} state
  * @property {boolean} isKnown
- * @property {boolean} [isOldBoard] Its board has no limits, overrides or combining.
  * @property {StoredRule[]} storedRules Its rules, buttons and limit.
  * @property {(Gate | null)[]} [enforcedConditions] One entry for each of `control.limits`.
  * @property {Record<string, string>} [rules] Absent if it has no named rules.
@@ -188,13 +187,9 @@ function priorityTable(device) {
  * @param {Device} device
  */
 function limitNotice(device) {
-  const { board, control, limit } = device;
+  const { control, limit } = device;
   if (limit === undefined) return null;
 
-  if (device.isOldBoard) {
-    const problem = bidi`The limit “${limit}” is ignored, because ${board} runs an older version. `;
-    return el("p", { class: "error" }, problem, "Upgrade that board.");
-  }
   if (isOutdated(device)) {
     return mutedLine(bidi`The state of the limit “${limit}” is unknown.`);
   }

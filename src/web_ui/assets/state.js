@@ -48,14 +48,14 @@ const EVENT_HANDLERS = {
       model.lines.clear();
       delete model.denied.devices;
     }
-    for (const { board, name, device, lines, isOldBoard, isSwitchable, conditions, waiting, storedRules = [], enforcedConditions } of items) {
+    for (const { board, name, device, lines, isSwitchable, conditions, waiting, storedRules = [], enforcedConditions } of items) {
       const id = `${board}/${name}`;
       if (!device && conditions?.length) model.missingOutputs.set(id, conditions);
       else model.missingOutputs.delete(id);
       if (waiting && device?.kind !== "output") model.strayCommands.set(id, { id, board, name, ...waiting });
       else model.strayCommands.delete(id);
       if (lines) model.lines.set(board, lines);
-      else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isOldBoard, isSwitchable, conditions, storedRules, enforcedConditions }));
+      else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isSwitchable, conditions, storedRules, enforcedConditions }));
       else model.devices.delete(id);
     }
   },

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::{assert_contains, golden, wait};
 
-use super::client::items;
-use super::fixture::ApiFixture;
+use crate::api::handlers::client::items;
+use crate::api::handlers::fixture::ApiFixture;
 
 fn board_name(server: &ApiFixture) -> String {
     server.send_ok("GET", "/self/board", "")

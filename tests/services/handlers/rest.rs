@@ -11,8 +11,8 @@ use std::net::TcpListener;
 use serde_json::{Value, json};
 use test_support::{assert_contains, golden, wait};
 
-use super::client::prefix_range;
-use super::fixture::ApiFixture;
+use crate::api::handlers::client::prefix_range;
+use crate::api::handlers::fixture::ApiFixture;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Health {

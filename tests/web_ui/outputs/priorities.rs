@@ -131,19 +131,3 @@ fn dialog_describes_a_device_by_its_kind_and_class() {
     dialog.switch_to("house/holiday");
     dialog.wait_for_text("p", "Virtual switch");
 }
-
-#[test]
-#[ignore = "needs chromium"]
-fn older_board_has_no_priority_controls_and_a_warning_about_its_limit() {
-    let browser = Browser::start();
-    let server = Server::new().started();
-    // The fake board `hall` reports no priorities, like an older version.
-    add_hall_outputs(&server, &["lamp"]);
-    put(&server, "devices/hall/lamp/limit", "while 06:00 to 22:00");
-
-    let mut dialog = DeviceDialog::open(browser, server, "hall/lamp");
-
-    // Such a board does not enforce limits, so the dialog warns about the stored limit.
-    golden::assert_message("warning", &dialog.error());
-    assert_eq!(dialog.browser.count(".override button, .rule-actions button"), 0);
-}

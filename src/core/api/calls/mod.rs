@@ -292,6 +292,7 @@ pub fn find(path: &str) -> Option<&'static Endpoint> {
 }
 
 /// Finds a call by its gRPC path, such as `/etcdserverpb.KV/Range`.
+#[cfg(feature = "grpc")]
 pub(crate) fn find_method(path: &str) -> Option<&'static Endpoint> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     CALLS

@@ -37,6 +37,7 @@ impl Deadline {
     }
 
     /// Returns whether the client's timeout has expired.
+    #[cfg(feature = "grpc")]
     pub(crate) fn has_passed(self) -> bool {
         self.expires_at.is_some_and(|expires_at| Instant::now() >= expires_at)
     }

@@ -17,11 +17,14 @@ use solder_client::rpc::{self, Documents, Message, StreamMessage, Value};
 use solder_http::{Backpressure, Closed, Exchange, PartPosition, ResponseHead, WebSocket};
 
 use super::deadline::Deadline;
-use super::errors::{ApiError, ApiResult, HandlerError, HandlerResult};
+#[cfg(feature = "grpc")]
+use super::errors::HandlerError;
+use super::errors::{ApiError, ApiResult, HandlerResult};
 #[cfg(feature = "grpc")]
 use super::grpc::GrpcCall;
 use super::responder::{JSON_HEAD, decode_bounded, send_error_with};
 
+#[cfg(feature = "grpc")]
 const NOT_JSON: &str = "a gRPC client never receives JSON";
 
 /// Stops nginx from buffering the messages.

@@ -15,7 +15,7 @@ use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
 /// Each error includes the secret "hunter2".
 fn report_five_errors_with_secret(cluster: &Cluster, long_host: &str) {
     // Three long-running commands fail. The first two have the same host, and must share a series.
-    let prefix = solder_service_runtime::TASK_ERRORS_PREFIX;
+    let prefix = solder_base::types::TASK_ERRORS_PREFIX;
     let special_host = "a\"b\\c\nd";
     for (host, task) in [(special_host, "render"), (special_host, "mirror"), (long_host, "render")]
     {

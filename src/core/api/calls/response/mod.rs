@@ -76,6 +76,7 @@ impl<'a> ResponseBody<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Field {
     /// The protobuf field number.
+    #[cfg_attr(not(feature = "grpc"), expect(dead_code))]
     pub(super) number: u32,
     /// The JSON text that precedes the value.
     pub(super) json: &'static str,

@@ -54,6 +54,7 @@ impl EventSender {
     }
 
     /// Sends some events of a message; more may follow. The events come from `watch` on `stream`.
+    #[cfg_attr(not(feature = "grpc"), expect(unused_variables))]
     pub(super) async fn send_partial(
         &mut self,
         envelope: &Envelope,
