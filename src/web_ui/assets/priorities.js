@@ -187,7 +187,7 @@ function priorityTable(device) {
  * @param {Device} device
  */
 function limitNotice(device) {
-  const { control, limit } = device;
+  const { board, control, limit } = device;
   if (limit === undefined) return null;
 
   if (isOutdated(device)) {

@@ -29,7 +29,7 @@ fn lists_all_settings_and_their_sources() {
         "$ solder check-config\n{defaults}\n$ {variables} solder check-config {args}\n{customized}"
     );
     golden::assert_file(
-        "tests/project/all_settings.golden",
+        "tests/project/all_settings.txt",
         &transcript.replace(&file.path(), "FILE"),
         "If the change is intended, run the test with UPDATE_GOLDENFILES=1.",
     );

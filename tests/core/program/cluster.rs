@@ -78,7 +78,9 @@ fn a_new_board_behaves_like_etcd() {
 fn restores_its_own_backup_with_the_users() {
     let server = core_server().args("--bcrypt-cost=4").started();
     let cli = core_cli(&server).current_dir(server.dir());
-    for command in ["put greeting hello", "user add root:secret", "auth enable"] {
+    for command in
+        ["put greeting hello", "user add root:secret", "user grant-role root root", "auth enable"]
+    {
         cli.ok(command);
     }
     cli.ok("--user root:secret backup store.snap");

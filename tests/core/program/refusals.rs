@@ -11,17 +11,16 @@ const HEATER: &str =
     "gpio = 'simulated'\n[devices.heater]\nline = 'GPIO17'\ndirection = 'output'\n";
 const LIMIT_KEY: &str = "devices/first/heater/limit";
 
+#[track_caller]
 fn assert_says_to_use_solder(message: &str) {
-    assert!(
-        message.to_lowercase().contains("use `solder`") || message.contains("runs `solder`"),
-        "{message}"
-    );
+    let text = message.to_lowercase().replace('\'', "`");
+    assert!(text.contains("use `solder`") || text.contains("runs `solder`"), "{message}");
 }
 
 fn start_with_limited_heater() -> Server {
     let config = format!("{HEATER}[devices.allowed]\nvirtual = true\n");
     let server = start_founder(Server::new().binary(solder()).config(&config));
-    server.cli().retry("gpio limit first/heater while first/allowed on");
+    server.cli().retry("gpio limit first/heater --while 'first/allowed on'");
     server
 }
 
@@ -42,7 +41,7 @@ fn refuses_the_settings_of_extensions() {
 fn refuses_the_commands_of_extensions() {
     let server = core_server();
     for command in ["gpio list", "service list", "render a b", "access new phone --device a/b"] {
-        assert_says_to_use_solder(&core_cli(&server).fails(command));
+        assert_says_to_use_solder(&core_cli(&server).run(command).stderr);
     }
 }
 

@@ -12,11 +12,10 @@
 //! `THERMOSTAT` is the key of the rule by which `room` switches the heater: `below 20 until 21`
 //! heats from below 20 °C until 21 °C. `MARKUP` is HTML, which the dialog must show as plain text.
 
-use test_support::{Server, golden};
+use test_support::golden;
 
 use super::{DeviceDialog, HEATER, THERMOSTAT, TOP_DIALOG};
-use crate::web_ui::browser::Browser;
-use crate::web_ui::fixtures::{MARKUP, add_hall_outputs, put, wait_for_value};
+use crate::web_ui::fixtures::{MARKUP, wait_for_value};
 
 /// The selected one of the buttons Keep on, Keep off and Auto.
 const SELECTED_MODE: &str = "[aria-pressed=true]";
