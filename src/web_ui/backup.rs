@@ -2,6 +2,7 @@
 //! by its SHA-256 digest.
 
 use ring::digest::{Context, SHA256};
+use solder_api::auth::UserRule;
 use solder_base::logging;
 use solder_cluster::member::SnapshotScope;
 
@@ -9,7 +10,6 @@ use super::{
     Api, Caller, Closed, Exchange, HandlerResult, NO_SNIFF, NO_STORE, Need, Needs, ResponseHead,
     status,
 };
-use solder_api::auth::UserRule;
 
 pub(super) async fn download(
     api: &Api,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use solder_api::lists::List;
 use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
 
@@ -14,7 +15,6 @@ use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, SEARCH_LIST, open_folder,
     query,
 };
-use solder_api::lists::List;
 
 /// The maximum length of the list. People do not read more.
 const ENTRIES_MAX: usize = 100;

@@ -32,6 +32,13 @@ use async_io::Timer;
 use futures_lite::FutureExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
+use solder_api::calls::next_message;
+use solder_api::codec::UNBUFFERED;
+use solder_api::codec::text::json_text;
+use solder_api::lists::{List, ListKind, SharedList};
+use solder_api::overview::boards::{self, BoardsSnapshot};
+use solder_api::overview::stored;
+use solder_api::status::{BoardStatus, ClusterInfo, TaskFailure};
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, Revision, hex};
 use solder_client::rpc::Condition;
@@ -40,6 +47,8 @@ use solder_cluster::member::{WatchId, WatchMessage, WatchStream, changes_after};
 use solder_device_logic::ChangeSet;
 use solder_http::Backpressure;
 use solder_service_runtime::SERVICES_PREFIX;
+use solder_services::api::singletons;
+use solder_services::api::status::down_singletons;
 
 #[cfg(feature = "gpio")]
 use super::devices::DeviceFeed;
@@ -48,15 +57,6 @@ use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
     Need, Needs, ResponseHead, WebUiApi, bad_request, decode_hex_key, login, query, status,
 };
-use solder_api::calls::next_message;
-use solder_api::codec::UNBUFFERED;
-use solder_api::codec::text::json_text;
-use solder_api::lists::{List, ListKind, SharedList};
-use solder_api::overview::boards::{self, BoardsSnapshot};
-use solder_api::overview::stored;
-use solder_api::status::{BoardStatus, ClusterInfo, TaskFailure};
-use solder_services::api::singletons;
-use solder_services::api::status::down_singletons;
 
 /// How often the status of the boards is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);

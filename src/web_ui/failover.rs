@@ -16,15 +16,14 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use solder_base::secret::Secret;
-use solder_base::secret::random_secret;
+use solder_api::peers;
+use solder_base::secret::{Secret, random_secret};
 use solder_cluster::auth::Credential;
 
 use super::{
     Api, Caller, Exchange, HandlerResult, WebUiApi, bad_request, forbidden, login, read_json,
     send_json,
 };
-use solder_api::peers;
 
 /// Long enough that an open web UI, which fetches new codes every 12 hours, always has valid ones.
 const CODE_TTL: Duration = Duration::from_secs(24 * 60 * 60);

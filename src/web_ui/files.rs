@@ -1,10 +1,10 @@
 //! Serves the static files of `assets`.
 
-use crate::assets::StaticFile;
 use ring::digest::{SHA256, digest};
 use solder_base::types::hex;
 
 use super::{Closed, Exchange, ResponseHead, status, text};
+use crate::assets::StaticFile;
 
 /// The part of a file's hash that is its `ETag`. It only has to tell versions of one file apart.
 const ETAG_HASH_BYTES: usize = 8;

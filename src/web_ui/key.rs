@@ -2,10 +2,10 @@
 //! the key still has the revision that the web UI displays.
 
 use serde_json::{Value, json};
+use solder_api::codec::text::TEXT_BYTES_MAX;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
-use solder_base::types::txn;
 use solder_base::types::{
-    Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex,
+    Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex, txn,
 };
 use solder_mvcc::store::{self, RecordRef, RevRecord};
 
@@ -14,7 +14,6 @@ use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request,
     decode_hex_key, key_param, query, read_json, send_json,
 };
-use solder_api::codec::text::TEXT_BYTES_MAX;
 
 /// The maximum number of versions in one response. Each version takes a separate read.
 const VERSIONS_MAX: usize = 10;

@@ -40,19 +40,19 @@ mod server;
 mod service_feed;
 mod tree;
 
-use solder_base::secret::random_secret;
-use solder_base::types::{Bytes, Error, from_hex, hex};
-use solder_cluster::auth::Need;
-use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
-
-pub use self::server::WebUi;
 use solder_api::auth::{Caller, Needs};
 use solder_api::codec::query::{self, Query};
 use solder_api::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 use solder_api::lists::ListKind;
 use solder_api::{Api, Credentials, Extension, ExtensionRoute, calls, overview, strip_segment};
+use solder_base::secret::random_secret;
 use solder_base::signal::Boxed;
+use solder_base::types::{Bytes, Error, from_hex, hex};
+use solder_cluster::auth::Need;
+use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
+
+pub use self::server::WebUi;
 
 /// The request header that carries the CSRF token.
 const CSRF_HEADER: &str = "solder-token";

@@ -5,6 +5,7 @@
 //! so the server renews it while it is in use. The boards store only a hash of the cookie.
 
 use serde_json::{Value, json};
+use solder_api::auth::{ACCESS_COOKIE, USER_COOKIE};
 use solder_cluster::access::{AccessError, Login};
 use solder_cluster::auth::Credential;
 
@@ -12,7 +13,6 @@ use super::{
     Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, WebUiApi,
     bad_request, read_json, text,
 };
-use solder_api::auth::{ACCESS_COOKIE, USER_COOKIE};
 
 /// The cookie's lifetime. Browsers keep cookies for at most 400 days.
 const COOKIE_MAX_AGE_S: u32 = 400 * 86_400;

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::yield_now;
 use serde_json::json;
+use solder_api::codec::text::json_text;
 use solder_base::types::Bytes;
 use solder_service_runtime::{Entry, Listing};
-
-use super::{Api, ApiError};
-use solder_api::codec::text::json_text;
 use solder_services::api::catalog;
 use solder_services::api::status::{InstanceStatus, list_under};
+
+use super::{Api, ApiError};
 
 /// The minimum time between two updates, each of which compares all instances.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);

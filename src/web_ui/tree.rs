@@ -6,6 +6,7 @@
 
 use memchr::memmem;
 use serde_json::{Value, json};
+use solder_api::lists::List;
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, hex};
 use solder_mvcc::store::RecordRef;
 
@@ -13,7 +14,6 @@ use super::{
     Api, Caller, Exchange, HandlerResult, SEARCH_LIST, bad_request, key_param, open_folder, query,
     send_json,
 };
-use solder_api::lists::List;
 
 /// A screenful on a desktop.
 const ENTRIES_MAX: usize = 100;

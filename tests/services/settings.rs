@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
+use solder_config::Origin;
+use solder_services::settings::HasServices as _;
 use test_support::{assert_contains, golden};
 
 use crate::config::{ConfigFile, error_for_flags, fake_host, parse_flags, settings_for_flags};
-
-use solder_config::Origin;
-use solder_services::settings::HasServices as _;
 
 /// Checks that the report of `check-config` is a config file that defines the same services.
 #[track_caller]

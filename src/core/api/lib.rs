@@ -21,12 +21,12 @@
 //!   lists: bounds the memory of the responses that grow with the cluster
 //!   pacer: keeps expensive requests from delaying the others
 //!   request_class: which requests an overloaded server still serves
-//!   key_rules, key_writes: applies an extension's rules for its keys to every write
+//!   key_rules, key_writes: apply an extension's rules for its keys to every write
 //!   revoked_commands: withdraws the waiting commands of access tokens that have ended
 //! ```
 //!
-//! - Only `codec/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths,
-//!   which are in `rpc`.
+//! - Only `codec/errors.rs` contains numeric status codes. The core's paths are in `routes`, except
+//!   RPC paths, which are in `rpc`.
 //! - A request that cannot succeed is rejected before it is proposed. The checks run in the same
 //!   order as in etcd.
 //! - A response that can be as large as the store is never built in memory. If a response has
@@ -73,9 +73,8 @@ use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
 
 use self::auth::{Caller, PasswordChecker, reject_access_token, send_unauthorized};
 pub use self::board_call_handlers::serve_board_calls;
-pub use self::calls::watches_max;
 use self::calls::{CallCounters, HashCache, RenewalBudget, WaiterLimit, WatchLimit};
-pub use self::calls::{CallInfo, calls};
+pub use self::calls::{CallInfo, calls, watches_max};
 use self::codec::{ApiError, ApiResult, Code, SharedTimer, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;

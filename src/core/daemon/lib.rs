@@ -59,8 +59,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::FutureExt as _;
-use futures_lite::future;
+use futures_lite::{FutureExt as _, future};
 use smol::{LocalExecutor, Task};
 use solder_base::blocking::unblock;
 use solder_base::logging;

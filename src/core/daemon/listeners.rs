@@ -5,8 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use std::rc::Rc;
 use std::time::Instant;
 
-use futures_lite::FutureExt as _;
-use futures_lite::future;
+use futures_lite::{FutureExt as _, future};
 use smol::Task;
 use solder_api::{
     Api, Frontend, poll_after_scrapes, serve_board_calls, watch_revocations, watch_wear,

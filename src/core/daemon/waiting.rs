@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_io::Timer;
-use futures_lite::FutureExt as _;
-use futures_lite::future;
+use futures_lite::{FutureExt as _, future};
 use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
 use solder_config::Settings;

@@ -15,11 +15,11 @@ use std::mem;
 use std::sync::Arc;
 
 use solder_base::types::{Bytes, Entry, EntryId, HardState, Membership, NodeId, StartHistory};
-
-use super::jobs;
 use solder_mvcc::store::{self, Backend, Store, StoreOutline};
 use solder_raft::{InitialState, WalLoss};
 use solder_wal::{self as wal, Disk, Record, Recovered, StoreCheckpoint, Wal, WalDamage, WalError};
+
+use super::jobs;
 
 /// The result of opening the store.
 pub enum FoundStore {
@@ -260,10 +260,10 @@ fn contains_entry(log: &RecoveredLog, id: EntryId) -> bool {
 #[cfg(test)]
 mod tests {
     use solder_base::types::{Bugs, ClusterId, Index, Payload, Term};
-
-    use super::*;
     use solder_mvcc::store::Options;
     use test_support::store::{SimBackend, StoreExt as _};
+
+    use super::*;
 
     fn entry(term: u64, index: u64) -> Entry {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }

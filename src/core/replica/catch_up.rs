@@ -45,7 +45,6 @@
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, Lineage, Membership, NodeId};
-
 use solder_mvcc::store::{CheckTicket, TransferBase, TransferSlice, TransferTail};
 
 /// Identifies one transfer to one member. Random, so that no two are confused.

@@ -14,12 +14,12 @@
 
 use solder_base::types::limits::{COMMAND_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
 use solder_base::types::{Bytes, Error, Index, NodeId, Outcome, ProposalId};
+use solder_raft::{ReadReady, Role};
 
 use super::pending_proposals::Proposal;
 use super::reads::ReadBatcher;
 use super::requests::RequestKind;
 use super::{Effect, Event, Replica, RequestId, RequestResult};
-use solder_raft::{ReadReady, Role};
 
 // Proposals.
 impl Replica {

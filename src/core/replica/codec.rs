@@ -17,12 +17,12 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
+use solder_raft::Envelope;
 
 use super::{
     DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage,
     TransferSession,
 };
-use solder_raft::Envelope;
 
 /// No request has this number.
 const UNSOLICITED: u64 = 0;

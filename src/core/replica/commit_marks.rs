@@ -10,7 +10,6 @@
 //! A single voter needs no marks. It elects itself, which commits its whole log.
 
 use solder_base::types::{EntryId, Index};
-
 use solder_raft::Node;
 
 #[derive(Debug)]

@@ -5,10 +5,10 @@
 //! `catch_up`).
 
 use solder_base::types::{Entry, EntryId, Error, HardState, Index, KeyRev, NodeId, Outcome};
-
-use super::{PeerMessage, RequestId, TransferChunk, TransferSession};
 use solder_mvcc::store::{CheckTicket, TransferBase};
 use solder_raft::{Notice, WriteTicket};
+
+use super::{PeerMessage, RequestId, TransferChunk, TransferSession};
 
 #[derive(Clone, Debug)]
 pub enum Effect {

@@ -13,9 +13,9 @@
 use solder_base::types::{
     Bytes, EntryId, Index, Lineage, Membership, MembershipChange, NodeId, Outcome, ProposalId,
 };
+use solder_raft::{HistoryReport, Message, PeerMemory, WriteTicket};
 
 use super::{PeerMessage, TransferDone};
-use solder_raft::{HistoryReport, Message, PeerMemory, WriteTicket};
 
 /// Identifies a client's request until `Effect::Respond`. The caller chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,12 +9,12 @@
 //! the store's pending changes to disk.
 
 use solder_base::types::{Entry, EntryId, KeyRev, Lineage, NodeId, Payload, ProposalId};
-
-use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
 use solder_mvcc::store::{
     ApplyStatus, CHECK_SLICE, CheckTicket, ReceiveResult, SliceLimits, Store, StoreError,
     TransferId,
 };
+
+use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
 
 /// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry.
 /// Returns `None` if only part of the entry was applied. Call again with the same entry once

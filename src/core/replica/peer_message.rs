@@ -10,9 +10,9 @@
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, NodeId, Revision};
+use solder_raft as raft;
 
 use super::{PeerRequest, PeerResponse, TransferMessage, TransferSession};
-use solder_raft as raft;
 
 /// A message from one member to another.
 #[derive(Clone, Debug)]

@@ -7,9 +7,9 @@
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{LeaseId, NodeId};
+use solder_raft::ReplicationStatus;
 
 use crate::autopilot::RoleReason;
-use solder_raft::ReplicationStatus;
 
 /// The lowest `number` of a request. The wire format reserves 0 (see `codec`).
 pub const REQUEST_NUMBER_MIN: u64 = 1;

@@ -14,6 +14,8 @@
 use std::collections::VecDeque;
 
 use solder_base::types::{EntryId, HardState, NodeId, Term};
+use solder_raft as raft;
+use solder_raft::{Envelope, Node, Persist, Ready, RejectReason, Role, WriteTicket};
 
 use super::boot::BootState;
 use super::commit_marks::CommitMarks;
@@ -23,8 +25,6 @@ use super::requests::PendingRequests;
 use super::transfer_receiver::TransferReceiver;
 use super::transfer_sender::TransferSender;
 use super::{Append, Effect, Event, PeerMessage, TransferDone};
-use solder_raft as raft;
-use solder_raft::{Envelope, Node, Persist, Ready, RejectReason, Role, WriteTicket};
 
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -14,12 +14,12 @@
 //! name a committed entry, because a new leader may not know yet that it is committed.
 
 use solder_base::types::{EntryId, KeyRev, NodeId};
+use solder_mvcc::store::TransferBase;
+use solder_raft::Node;
 
 use super::{
     Effect, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage, TransferSession,
 };
-use solder_mvcc::store::TransferBase;
-use solder_raft::Node;
 
 /// The side of the member that catches up.
 #[derive(Debug)]

@@ -15,13 +15,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{KeyRev, NodeId};
+use solder_mvcc::store::TransferBase;
+use solder_raft::Node;
 
 use super::{
     Effect, Options, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage,
     TransferSession,
 };
-use solder_mvcc::store::TransferBase;
-use solder_raft::Node;
 
 /// A check of the store also serves later steps and transfers, for this many times as long as it
 /// took. A leader with many learners to catch up then spends about a tenth of its time on checks.

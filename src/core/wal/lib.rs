@@ -85,13 +85,13 @@ pub use check::{CheckStatus, WalCheck};
 pub use directory::{PendingSegment, WalDirectory};
 pub use disk::{Disk, Slot};
 pub use error::{DiskOperation, WalDamage, WalError};
-pub use format::crc;
-pub use format::{BATCHES_START, BLOCK, VERSION};
+pub use format::{BATCHES_START, BLOCK, VERSION, crc};
 pub use header::SegmentHeader;
 pub use inspect::{Inspector, WalItem, WalSummary};
 pub use log::{Options, Wal};
 pub use record::Record;
-pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek};
-pub use recovery::{peek_correction, peek_despite_loss};
+pub use recovery::{
+    Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek, peek_correction, peek_despite_loss,
+};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
 pub use salvage::{DiscardedEntries, Salvage, SalvagePlan};

@@ -9,8 +9,7 @@
 //! ```
 
 use solder_base::system::act_as_owner;
-use solder_cli::Output;
-use solder_cli::sections;
+use solder_cli::{Output, sections};
 use solder_config::{Flags, ProgramSettings, Sources};
 use solder_device_runtime::GuardFile;
 use solder_process::systemd::config_copy::ConfigCopy;

@@ -32,7 +32,6 @@ use solder_programs::{Program, ProgramRunner};
 use super::capacity::{CapacityMonitor, DeviceCounts};
 use super::clock::{ClockMonitor, unix_time_of_zero};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
-use super::ended_tokens;
 use super::gateway::CommandSender;
 use super::guard_file::GuardFile;
 use super::handle::{AgentInbox, AgentRequest, LevelMask, LocalCommand, ReportStats};
@@ -45,13 +44,12 @@ use super::markers::Marker;
 use super::paced_watch::PacedWatch;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
-use super::report_checks;
-use super::restart_counts;
 use super::restore::{self, Restored};
 use super::rule_copy::{RuleCopy, edits_rules};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::{RestoredOutputs, StateFiles};
 use super::sync::{self, KeySnapshot};
+use super::{ended_tokens, report_checks, restart_counts};
 
 /// The state keys of a device expire this long after its board goes offline.
 const LEASE_TTL: Duration = Duration::from_secs(60);

@@ -4,44 +4,19 @@
 //! output off, it moves the name to a file of root's, with one name per line. Solder no longer
 //! controls these outputs, so the files stay until the operator deletes them.
 
-use std::collections::BTreeSet;
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs;
 use std::path::Path;
 
-use solder_base::system::{if_exists, write_atomic};
+use solder_base::system::if_exists;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OUTPUT_ABANDONED;
-use solder_config::Settings;
 use solder_daemon::notify;
-use solder_device_runtime::{Marker, find_abandoned_outputs};
-
-use crate::settings::HasDevices as _;
 
 pub(crate) const FILE: &str = "/etc/solder/abandoned-outputs";
 
-/// Root writes the file, and the server reads it as another user.
-const FILE_MODE: u32 = 0o644;
-
-/// Adds an output to the file. The caller must be root.
-pub(crate) fn record(name: &str) -> io::Result<()> {
-    let listed = if_exists(fs::read_to_string(FILE))?.unwrap_or_default();
-    let mut names: BTreeSet<&str> = listed.lines().collect();
-    names.insert(name);
-    let text = Vec::from_iter(names).join("\n") + "\n";
-
-    write_atomic(Path::new(FILE), &text)?;
-    fs::set_permissions(FILE, Permissions::from_mode(FILE_MODE))
-}
-
-pub(super) fn warning(settings: &Settings) -> Option<Condition> {
-    let mut names = Vec::new();
-    let mut files = Vec::new();
-    for name in find_abandoned_outputs(settings.devices(), &settings.data_dir) {
-        files.push(Marker::left_on(&settings.data_dir, &name).path().display().to_string());
-        names.push(name);
-    }
+/// `marked` has the name and the marker file of each output in the board's record.
+pub(super) fn warning(marked: Vec<(String, String)>) -> Option<Condition> {
+    let (mut names, mut files): (Vec<String>, Vec<String>) = marked.into_iter().unzip();
     if let Some(listed) = listed_names() {
         names.push(listed);
         files.push(FILE.to_owned());

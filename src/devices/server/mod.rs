@@ -1,6 +1,5 @@
 //! Runs devices in the server.
 
-#[cfg(feature = "gpio")]
 pub(crate) mod abandoned_outputs;
 #[cfg(feature = "gpio")]
 mod mqtt;
@@ -9,10 +8,11 @@ mod safe_levels;
 #[cfg(feature = "gpio")]
 mod tasks;
 
+use solder_client::rpc::Condition;
 use solder_config::Settings;
 use solder_daemon::{Bound, Component, ServeError};
 #[cfg(feature = "gpio")]
-use {solder_base::signal::Boxed, solder_client::rpc::Condition, solder_cluster::member::Member};
+use {solder_base::signal::Boxed, solder_cluster::member::Member};
 
 use crate::Devices;
 
@@ -23,7 +23,7 @@ impl Component for Devices {
     }
 
     fn startup_warning(&self, settings: &Settings) -> Option<Condition> {
-        abandoned_outputs::warning(settings)
+        abandoned_outputs::warning(safe_levels::marked_as_abandoned(settings))
     }
 
     fn make_safe<'a>(&self, settings: &'a Settings) -> Boxed<'a, bool> {
@@ -44,5 +44,9 @@ impl Component for Devices {
 impl Component for Devices {
     fn bind(&self, _: &Settings) -> Result<Box<dyn Bound>, ServeError> {
         Ok(Box::new(solder_daemon::OnlyApi(|| Box::<crate::api::DeviceApi>::default())))
+    }
+
+    fn startup_warning(&self, _: &Settings) -> Option<Condition> {
+        abandoned_outputs::warning(Vec::new())
     }
 }

@@ -4,7 +4,7 @@ use solder_base::blocking::unblock;
 use solder_cluster::member::Member;
 use solder_config::Settings;
 use solder_device_logic::Level;
-use solder_device_runtime::{HardwareError, Marker};
+use solder_device_runtime::{HardwareError, Marker, find_abandoned_outputs};
 
 use crate::settings::HasDevices as _;
 
@@ -27,6 +27,16 @@ pub(super) fn log_safe_levels(results: &[(String, Result<Level, HardwareError>)]
             Err(error) => log::error!("cannot drive {name} to its safe level: {error}"),
         }
     }
+}
+
+/// Returns the outputs that may be on although the settings lack them, each with its marker file.
+pub(super) fn marked_as_abandoned(settings: &Settings) -> Vec<(String, String)> {
+    let mut outputs = Vec::new();
+    for name in find_abandoned_outputs(settings.devices(), &settings.data_dir) {
+        let marker = Marker::left_on(&settings.data_dir, &name).path();
+        outputs.push((name, marker.display().to_string()));
+    }
+    outputs
 }
 
 /// Returns true if this board has devices, and its cluster has removed or rejected it.

@@ -2,6 +2,11 @@
 //! themselves are in `solder_service_runtime::consul`.
 
 use futures_lite::future;
+use solder_api::auth::Caller;
+use solder_api::codec::text::{self};
+use solder_api::codec::{ApiError, Code, HandlerError, HandlerResult, query};
+use solder_api::lists::{List, ListBody, ListKind};
+use solder_api::{Api, Credentials, ExtensionRoute};
 use solder_base::signal::{Boxed, within};
 use solder_base::types::{Error, NodeId};
 use solder_cluster::member::{Cluster, Member, MemberInfo};
@@ -12,11 +17,6 @@ use solder_service_runtime::consul::{
 use solder_service_runtime::{DrainError, ServiceError, Status};
 
 use super::{SERVICE_LIST, ServiceApi};
-use solder_api::auth::Caller;
-use solder_api::codec::text::{self};
-use solder_api::codec::{ApiError, Code, HandlerError, HandlerResult, query};
-use solder_api::lists::{List, ListBody, ListKind};
-use solder_api::{Api, Credentials, ExtensionRoute};
 
 /// Far more than the largest valid registration. The output of a check can be this long.
 const BODY_BYTES_MAX: usize = 64 << 10;

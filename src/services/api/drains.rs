@@ -11,6 +11,11 @@
 //! The body of a drain is its reason. A board's drain and an instance's drain are independent, so
 //! the response to ending one says if the other remains.
 
+use solder_api::Api;
+use solder_api::auth::Caller;
+use solder_api::codec::text::{bad_request, json_text, missing, read_text, send_line};
+use solder_api::codec::{ApiError, ApiResult, HandlerResult, query};
+use solder_api::lists::{List, ListKind};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
@@ -21,11 +26,6 @@ use solder_service_runtime::{
 
 use super::catalog;
 use super::services::{authorize_read, authorize_write};
-use solder_api::Api;
-use solder_api::auth::Caller;
-use solder_api::codec::text::{bad_request, json_text, missing, read_text, send_line};
-use solder_api::codec::{ApiError, ApiResult, HandlerResult, query};
-use solder_api::lists::{List, ListKind};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DrainAction {

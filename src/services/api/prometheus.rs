@@ -1,5 +1,10 @@
 //! `/prometheus/services` and `/prometheus/boards`: targets for Prometheus's `http_sd_configs`.
 
+use solder_api::Api;
+use solder_api::auth::Caller;
+use solder_api::codec::text::send_json_line;
+use solder_api::codec::{HandlerResult, query};
+use solder_api::lists::List;
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
 use solder_service_runtime::Query;
@@ -7,11 +12,6 @@ use solder_service_runtime::views::prometheus::{Scraper, board_targets, service_
 
 use super::catalog;
 use super::services::{authorize_read, send_instances};
-use solder_api::Api;
-use solder_api::auth::Caller;
-use solder_api::codec::text::send_json_line;
-use solder_api::codec::{HandlerResult, query};
-use solder_api::lists::List;
 
 /// Lists the instances of the service `name`, or of all services. An unknown service has an empty
 /// list, because Prometheus keeps its previous targets after an error.

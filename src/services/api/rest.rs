@@ -1,15 +1,15 @@
 //! Selects the handler for the routes that read or change the service catalog: `/services`,
 //! `/drains`, `/singletons` and `/prometheus`.
 
+use solder_api::Api;
+use solder_api::auth::Caller;
+use solder_api::codec::text;
 use solder_base::types::Error;
 use solder_http::{Closed, Exchange};
 
 use super::drains::{self, DrainAction};
 use super::services::{self, Operation};
 use super::{prometheus, singletons};
-use solder_api::Api;
-use solder_api::auth::Caller;
-use solder_api::codec::text;
 
 /// What a method and a path ask for. The strings are segments of the path.
 enum CatalogRequest<'p> {

@@ -16,6 +16,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use solder_api::Api;
+use solder_api::auth::Caller;
+use solder_api::calls::next_while_connected;
+use solder_api::codec::text::{self, bad_request, text_head};
+use solder_api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
+use solder_api::lists::{List, ListKind};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_cluster::auth::Need;
 use solder_cluster::board::{addresses, distinct};
@@ -25,12 +31,6 @@ use solder_service_runtime::views::listing;
 use solder_service_runtime::{Query, SERVICES_PREFIX, parse_instance_key};
 
 use super::catalog;
-use solder_api::Api;
-use solder_api::auth::Caller;
-use solder_api::calls::next_while_connected;
-use solder_api::codec::text::{self, bad_request, text_head};
-use solder_api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
-use solder_api::lists::{List, ListKind};
 
 const SETTINGS: &str = "settings/";
 

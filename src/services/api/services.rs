@@ -10,6 +10,11 @@
 //!
 //! `?id=` selects one of several instances on this board. The ID defaults to the service's name.
 
+use solder_api::Api;
+use solder_api::auth::Caller;
+use solder_api::codec::text::{bad_request, missing, read_text, send_line};
+use solder_api::codec::{ApiResult, HandlerResult, query};
+use solder_api::lists::{List, ListKind};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
@@ -19,14 +24,8 @@ use solder_service_runtime::{
     validate_name,
 };
 
-use super::catalog;
 use super::service_description::parse_description;
-use super::{SERVICE_LIST, ServiceApi};
-use solder_api::Api;
-use solder_api::auth::Caller;
-use solder_api::codec::text::{bad_request, missing, read_text, send_line};
-use solder_api::codec::{ApiResult, HandlerResult, query};
-use solder_api::lists::{List, ListKind};
+use super::{SERVICE_LIST, ServiceApi, catalog};
 
 /// As in Consul's API. A list of short tags takes many times its size while it is parsed.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;

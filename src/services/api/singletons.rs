@@ -1,17 +1,16 @@
 //! `/singletons`: lists the systemd units that run on one board at a time, with their holders.
 
 use serde_json::json;
+use solder_api::Api;
+use solder_api::auth::Caller;
+use solder_api::codec::{ApiResult, HandlerResult, query};
+use solder_api::lists::{List, ListKind};
 use solder_base::types::{Error, KeyRange};
 use solder_cluster::access::RunningCommand;
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
 use solder_http::Exchange;
 use solder_service_runtime::{SingletonState, singletons};
-
-use solder_api::Api;
-use solder_api::auth::Caller;
-use solder_api::codec::{ApiResult, HandlerResult, query};
-use solder_api::lists::{List, ListKind};
 
 pub(super) const SINGLETONS_PREFIX: &str = "singleton/";
 

@@ -14,7 +14,7 @@
 //!
 //! Health checks run locally on each board, and only changes are written to the cluster.
 //!
-//! `solder_api` serves the HTTP routes, and `solder_config` parses the config file.
+//! The crate `solder-services` serves the HTTP routes, and parses the settings.
 
 mod agent;
 mod announce;

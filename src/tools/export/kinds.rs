@@ -5,9 +5,8 @@
 //! the instances of services that boards register, and keys with a TTL. Users, roles, members and
 //! cluster settings are not keys.
 
-use solder_base::types::PRIVATE_PREFIX;
-use solder_base::types::TASK_ERRORS_PREFIX;
 use solder_base::types::reserved::MIRROR_PREFIX;
+use solder_base::types::{PRIVATE_PREFIX, TASK_ERRORS_PREFIX};
 use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Label, Limit,
 };

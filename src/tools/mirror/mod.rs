@@ -39,9 +39,8 @@ use std::cell::Cell;
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_base::types::TASK_ERRORS_PREFIX;
 use solder_base::types::reserved::MIRROR_PREFIX;
-use solder_base::types::{Bytes, KeyRange};
+use solder_base::types::{Bytes, KeyRange, TASK_ERRORS_PREFIX};
 use solder_client::client::{Client, Options};
 use solder_process::backoff::{Backoff, RECONNECT};
 use solder_process::{CliError, CliResult, ErrorCode, child, go};

@@ -10,15 +10,14 @@ use std::{future, mem};
 use futures_lite::future::yield_now;
 use serde::Serialize;
 use serde_json::{Value, json};
-use solder_base::types::KeyRange;
-use solder_cluster::auth::{Need, Rights};
-use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
-use solder_device_runtime::{Command, IfOffline, Subscription};
-
 use solder_api::Api;
 use solder_api::auth::Caller;
 use solder_api::codec::text::{bad_request, read_json, send_json};
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
+use solder_base::types::KeyRange;
+use solder_cluster::auth::{Need, Rights};
+use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
+use solder_device_runtime::{Command, IfOffline, Subscription};
 use solder_devices::api::DeviceStatus;
 use solder_devices::api::routes::{
     CommandTarget, LimitInputs, ReadScope, add_orphans, client, device_status, overview,

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use solder_api::codec::text::{read_json, send_json};
 use solder_base::types::{KeyRange, LeaseId, Revision, TxnOp};
 use solder_cluster::auth::Need;
 use solder_device_logic::{
@@ -18,7 +19,6 @@ use super::rule_fields::RuleFields;
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, bad_request, overview,
 };
-use solder_api::codec::text::{read_json, send_json};
 
 const LIMIT_SOURCE: &str = "limit";
 const COMBINE_SOURCE: &str = "combine";

@@ -89,9 +89,9 @@ fn protects_the_devices_of_another_board() {
     // A token for a whole prefix may write its keys, but never an output's limit.
     let with_token = |name: &str, flags: &str| {
         let token = full.cli().json(format!("access new {name} {flags}").as_str());
-        let url = token["url"].as_str().unwrap();
-        let credential = url.split_once("://").unwrap().1.split_once('@').unwrap().0;
-        core_cli(&core).env("SOLDER_USER", credential)
+        let (_, fragment) = token["url"].as_str().unwrap().split_once('#').unwrap();
+        let (secret, _pin) = fragment.split_once('.').unwrap();
+        core_cli(&core).env("SOLDER_USER", format!("{name}:{secret}"))
     };
     let limited = with_token("writer", "--prefix d");
     limited.retry("put door open");

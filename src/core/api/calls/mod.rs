@@ -44,8 +44,7 @@ pub(crate) use self::queue::WaiterLimit;
 pub(crate) use self::relay::serve_relayed;
 pub(crate) use self::size::check as check_size;
 pub(crate) use self::watch::WatchLimit;
-pub use self::watch::watches_max;
-pub use self::watch::{next_message, next_while_connected};
+pub use self::watch::{next_message, next_while_connected, watches_max};
 use crate::Api;
 use crate::auth::{Caller, LeaseAccess, Needs, UserRule};
 use crate::codec::{

@@ -9,7 +9,7 @@
 //! - `GET /kv/a?watch` and `?watch&prefix` stream server-sent events (see `watch`). With `&now`,
 //!   the current values come first.
 //! - `PUT /kv/a` stores the body. `ETag` is its revision. Without a quorum, the status is 202 if
-//!   the key commands one of this board's outputs and was applied locally (see `key_writes`).
+//!   the key commands one of this board's outputs and was applied locally (see `key_rules`).
 //! - `PUT /kv/a?ttl=10s` stores the body until that time has passed.
 //! - `DELETE /kv/a` deletes the key, or returns 404 if there was none.
 //! - `DELETE /kv/a/?prefix` returns the number of keys, as in `{"deleted":3}`.

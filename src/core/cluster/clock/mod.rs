@@ -15,8 +15,7 @@ use std::time::{Duration, SystemTime};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use solder_base::tls::sha256;
-use solder_base::types::hex;
-use solder_base::types::test_variable;
+use solder_base::types::{hex, test_variable};
 
 pub use self::confirmation::{confirm, confirm_locally, is_confirmed};
 pub(crate) use self::confirmation::{confirm_with_backoff, earliest_now_s};

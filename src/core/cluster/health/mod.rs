@@ -29,8 +29,7 @@ use solder_base::logging::with_member_names;
 use solder_base::signal::{join_all, within};
 use solder_base::types::{Error, NodeId};
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::BOARD_UNRESPONSIVE;
-use solder_client::rpc::conditions::{self, Code};
+use solder_client::rpc::conditions::{self, BOARD_UNRESPONSIVE, Code};
 use solder_peer::PeerMetrics;
 use solder_replica::{PeerRequest, PeerResponse};
 

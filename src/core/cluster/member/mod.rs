@@ -35,12 +35,11 @@ mod store_reports;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use solder_base::types::CallTimeouts;
 pub use solder_base::types::ClusterRow as ClusterSettings;
 pub use solder_peer::{CaBackup, PeerMetrics};
 pub use solder_replica::BoardCallError;
 pub use solder_replica::snapshot::SnapshotScope;
-
-use solder_base::types::CallTimeouts;
 
 use self::absences::Absences;
 pub use self::board_calls::BoardCallHandle;

@@ -27,8 +27,7 @@ use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED, RESTART_NEEDED};
 use solder_config::{Sections, Settings, Sources};
 
-use self::error::ReloadError;
-use self::error::fallback_condition;
+use self::error::{ReloadError, fallback_condition};
 pub(super) use self::parts::{CurrentSettings, ReloadableParts};
 pub use self::protocol::{REQUEST_BYTES_MAX, REQUEST_FILE, Request, Response, SOCKET};
 use self::protocol::{RootConnection, RootListener};

@@ -109,8 +109,7 @@ pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
 pub use receive::{ReceiveMark, ReceiveResult};
 pub use recheck::{RecheckError, RecheckJob, RecheckScope, Rechecked, WalReader};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
-pub use salvage::Salvaged;
-pub use salvage::{Loss, Remains};
+pub use salvage::{Loss, Remains, Salvaged};
 use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, KeyRev, Lineage, Membership, NodeId,
     Revision,

@@ -21,10 +21,9 @@ use solder_base::tls::CertificateFilter;
 use solder_base::types::{CallTimeouts, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_raft::{HistoryReport, PeerMemory};
 
-use super::Resolver;
 use super::inbox::PeerInbox;
 use super::pending::PendingConnections;
-use super::{AcceptMetrics, CredentialSource, JoinHandler, Peer, PeerEvent};
+use super::{AcceptMetrics, CredentialSource, JoinHandler, Peer, PeerEvent, Resolver};
 use crate::protocol::{
     Greeting, JOINERS_MAX, Limits, ListedMember, MemberList, PeerRejection, Purpose, WARN_INTERVAL,
 };

@@ -4,11 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::ClusterId;
+use solder_mvcc::store::{ReadError, StoreError};
+use solder_wal::WalError;
 
 use super::FileKind;
 use super::format::VERSION;
-use solder_mvcc::store::{ReadError, StoreError};
-use solder_wal::WalError;
 
 /// Each error says where it happened and what to do.
 #[derive(Debug, thiserror::Error)]

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, LeaseId, Membership, NodeId, Revision, limits,
 };
-
 use solder_mvcc::store::{Lease, TransferTail};
 use solder_wal::crc;
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, RangeAt, RangeRequest};
+use solder_mvcc::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
 use super::{Block, BlockReader, BlockSource as _, Head, Replay, SnapshotError, open_offline};
-use solder_mvcc::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
 /// The size of one read from the store.
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };

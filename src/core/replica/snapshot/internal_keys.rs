@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::{Bytes, LeaseId, PRIVATE_PREFIX};
+use solder_mvcc::store::{Lease, ReadError, RevRecord, Store};
 
 use super::{SnapshotError, read_prefix};
-use solder_mvcc::store::{Lease, ReadError, RevRecord, Store};
 
 /// The cluster's internal keys: those under `PRIVATE_PREFIX`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

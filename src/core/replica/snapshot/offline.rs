@@ -9,12 +9,12 @@ use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 use solder_base::system::{act_as_owner, create_private, rename_durably, with_suffix};
+use solder_mvcc::store::Store;
 
 use super::{
     Replay, SnapshotCursor, SnapshotError, SnapshotScope, SnapshotSummary, next_chunk,
     open_offline, verify,
 };
-use solder_mvcc::store::Store;
 
 /// The size of one write to the file.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use solder_base::types::{Entry, Index, Membership, NodeId, Payload};
-
-use super::SnapshotError;
 use solder_mvcc::store::{ApplyStatus, Lmdb, Options, Store, StoreError};
 use solder_wal::{self as wal, StoreCheckpoint, WalDirectory};
+
+use super::SnapshotError;
 
 /// The memory limit for replayed changes. It exceeds the limit of any running board.
 const PENDING_BYTES_MAX: u64 = 64 << 20;

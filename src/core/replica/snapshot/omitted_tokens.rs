@@ -11,9 +11,9 @@ use solder_base::types::reserved::{
     ACCESS_PREFIX, BOARD_PREFIX, FOUNDING_TOKEN_ROW, OMITTED_TOKENS_ROW, ROW_TAG,
 };
 use solder_base::types::{Bytes, NodeId};
+use solder_mvcc::store::{ReadError, Store};
 
 use super::inspect::range_prefix;
-use solder_mvcc::store::{ReadError, Store};
 
 /// Returns the row with the names of the store's tokens, or `None` if the store has no tokens.
 pub(super) fn row(store: &Store) -> Result<Option<(NodeId, Bytes)>, ReadError> {

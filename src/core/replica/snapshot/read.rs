@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 use ring::digest::{Context, SHA256};
 use serde::de::DeserializeOwned;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, Revision};
+use solder_mvcc::store::RevRecord;
+use solder_wal::crc;
 
 use super::format::{
     BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem,
     SHA_BYTES, VERSION, decode_items, padding_bytes,
 };
 use super::{BlockSource, FileKind, SnapshotError, envelope};
-use solder_mvcc::store::RevRecord;
-use solder_wal::crc;
 
 /// The size of one read from the file: about two blocks.
 const BUFFER_BYTES: usize = 64 << 10;

@@ -15,11 +15,11 @@ use fastrand::Rng;
 use solder_base::types::{
     Bugs, Bytes, ClusterId, EntryId, HardState, Index, Membership, NodeId, Revision,
 };
+use solder_mvcc::store::LmdbOptions;
+use solder_wal::{self as wal, Record, StoreCheckpoint, Wal, WalDirectory, WalError};
 
 use super::store_builder::fill_store;
 use super::{BlockSource, Head, InternalKeys, SnapshotError};
-use solder_mvcc::store::LmdbOptions;
-use solder_wal::{self as wal, Record, StoreCheckpoint, Wal, WalDirectory, WalError};
 
 /// Settings of a restore.
 #[derive(Clone, Debug)]

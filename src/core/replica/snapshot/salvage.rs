@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use solder_base::system::{act_as_owner, with_suffix};
 use solder_base::types::{Bytes, Entry};
-
-use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
 use solder_mvcc::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
 use solder_wal::{self as wal, Recovered, StoreCheckpoint, WalDirectory};
+
+use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
 
 /// Salvaged data that is not saved yet.
 pub struct Salvage {

@@ -17,12 +17,12 @@ use solder_base::types::{
     Bytes, ClusterRow, Command, EntryId, KeyRev, LeaseId, Lineage, Membership, NodeId, Revision,
     USERS_ROW, is_private, limits,
 };
-
-use super::{Block, BlockSource, Head, InternalKeys, RestoreOptions, RestoreReport, SnapshotError};
 use solder_mvcc::store::{
     self, Lease, Lmdb, ReceiveResult, RevRecord, Store, StoreError, TransferBase, TransferSlice,
     TransferTail,
 };
+
+use super::{Block, BlockSource, Head, InternalKeys, RestoreOptions, RestoreReport, SnapshotError};
 
 /// The size of one transaction of records: a compromise between LMDB's memory and the number of
 /// syncs.

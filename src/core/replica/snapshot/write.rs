@@ -5,10 +5,10 @@
 //! Chunks are arbitrary pieces of the stream, and need not end where a block ends.
 
 use solder_base::types::{Revision, is_private};
+use solder_mvcc::store::{ExportCursor, ReadError, SliceLimits, Store};
 
 use super::format::{BlockKind, Counts, Encoder, Head, LeaseItem};
 use super::omitted_tokens;
-use solder_mvcc::store::{ExportCursor, ReadError, SliceLimits, Store};
 
 /// The most rows that one chunk looks at: a few milliseconds, because puts wait for it.
 const ROWS_PER_CHUNK: u32 = 512;

@@ -11,13 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use solder_api::codec::{ApiError, ApiResult, Code};
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::types::{Bytes, Command, KeyRange, Revision, TxnOp};
 use solder_cluster::member::{Cluster, Member};
 use solder_device_logic::{BOARD_RULES_MAX, BoardList, DEVICES, DeviceName, check_rule_count};
 use solder_mvcc::store::RecordRef;
-
-use solder_api::codec::{ApiError, ApiResult, Code};
 
 /// Filling a board takes about twenty counts.
 const ALLOWANCE_MAX: usize = BOARD_RULES_MAX / 20;

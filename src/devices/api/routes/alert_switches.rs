@@ -1,6 +1,8 @@
 //! Reports the *alarms* (virtual switches with `alert = true`) that are on, or that a command keeps
 //! off.
 
+use solder_api::Api;
+use solder_api::codec::text::shell_word;
 use solder_api::status::AlarmWatch;
 use solder_base::signal::Boxed;
 use solder_client::rpc::{Condition, conditions};
@@ -9,8 +11,6 @@ use solder_device_runtime::Subscription;
 
 use super::view;
 use crate::api::status::with_readings;
-use solder_api::Api;
-use solder_api::codec::text::shell_word;
 
 /// A longer `off for` disarms an alarm. An acknowledgement silences a value rule for as long.
 const SILENCE_MAX_S: u64 = 3600;

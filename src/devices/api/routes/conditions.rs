@@ -1,6 +1,7 @@
 //! Builds a [`DeviceStatus`]. [`DeviceRegistry`] finds each [`ControlProblem`] of an output, and
 //! this module gives the problem its code and its fix.
 
+use solder_api::codec::text::shell_word;
 use solder_client::rpc::{Condition, conditions};
 use solder_cluster::remedy::{self, Card, Responders};
 use solder_device_logic::{
@@ -10,7 +11,6 @@ use solder_device_logic::{
 
 use super::alert_switches::{StateLookup, alert_condition, held_off_condition};
 use crate::api::status::{DeviceStatus, with_readings};
-use solder_api::codec::text::shell_word;
 
 /// The conditions include the readings of those devices for which `shows_reading` is true.
 pub fn device_status(

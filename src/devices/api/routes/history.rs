@@ -14,7 +14,11 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use solder_api::codec::query;
+use solder_api::codec::text::send_json;
+use solder_api::lists::List;
 use solder_api::overview::check_origin;
+use solder_api::peers;
 use solder_base::signal::Boxed;
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
@@ -24,10 +28,6 @@ use solder_device_runtime::{DeviceHistory, StateChange};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, DEVICE_LIST, Exchange, HandlerResult, bad_request, view,
 };
-use solder_api::codec::query;
-use solder_api::codec::text::send_json;
-use solder_api::lists::List;
-use solder_api::peers;
 
 /// Longer than any board keeps its history.
 const HOURS_MAX: u32 = 24 * 8;

@@ -3,11 +3,11 @@
 //! A report is the state that a device publishes in the store. The report budget limits the bytes
 //! that reports may write per day, to protect the SD card.
 
+use solder_api::codec::prometheus::{MetricsWriter, escape, metrics};
 use solder_base::types::KeyRange;
 use solder_device_logic::{Level, Report, UNKNOWN};
 
 use super::{Api, Caller, Need, View, view};
-use solder_api::codec::prometheus::{MetricsWriter, escape, metrics};
 
 /// Writes the report budget, and the states of the devices that the client may read.
 pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut MetricsWriter) {

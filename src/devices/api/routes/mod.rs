@@ -42,9 +42,8 @@ use solder_device_logic::{
     BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
     token_of_client,
 };
-use solder_device_runtime::View;
 use solder_device_runtime::{
-    Command, CommandError, CommandReply, CommandRequest, CommandSender, IfOffline, Rejection,
+    Command, CommandError, CommandReply, CommandRequest, CommandSender, IfOffline, Rejection, View,
     dangling, parse_device_name,
 };
 use solder_http::Exchange;

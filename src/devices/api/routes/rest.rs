@@ -18,6 +18,10 @@
 //! Clients that cannot send a body can use `?command=on` instead.
 
 use serde_json::json;
+use solder_api::codec::query::{self, Query};
+use solder_api::codec::send_error;
+use solder_api::codec::text::{self, send_json};
+use solder_api::lists::{List, ListKind};
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
@@ -32,10 +36,6 @@ use super::{
     withdraw,
 };
 use crate::api::keys::permissions::COMMAND_BYTES_MAX;
-use solder_api::codec::query::{self, Query};
-use solder_api::codec::send_error;
-use solder_api::codec::text::{self, send_json};
-use solder_api::lists::{List, ListKind};
 
 /// This board's devices, which `solder gpio` reads before it sends a command.
 const OWN_DEVICE_LIST: ListKind = ListKind::unpaced("own devices");

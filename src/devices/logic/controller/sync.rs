@@ -15,13 +15,12 @@ use std::time::Duration;
 
 use solder_base::types::Revision;
 
-use super::Controller;
 use super::cluster::{CacheScope, KeyCache, reads_devices};
 use super::common::{Deadlines, MAX_EVENT_AGE, Timing};
 use super::device::DeviceSpec;
 use super::interface::{BoardView, Effect};
 use super::output::Output;
-use super::rewind;
+use super::{Controller, rewind};
 use crate::{DeviceName, KeyPart, KeyRow, Level, parse_level};
 
 impl Controller {

@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use solder_api::codec::text::shell_word;
+use solder_api::status::{BoardStatus, is_board_offline};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{SERVICE_DOWN, SERVICE_DRAINED, SINGLETON_DOWN};
 use solder_service_runtime::views::listing::client_address;
 use solder_service_runtime::{Catalog, Drain, Entry, InstanceId, SingletonState};
-
-use solder_api::codec::text::shell_word;
-use solder_api::status::{BoardStatus, is_board_offline};
 
 /// A service on one board.
 #[derive(Default, Deserialize, Serialize)]

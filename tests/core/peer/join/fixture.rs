@@ -13,8 +13,7 @@ use std::time::Duration;
 use ring::hmac;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use solder_base::secret::Secret;
-use solder_base::types::CallTimeouts;
-use solder_base::types::{Bytes, ClusterId, NodeId};
+use solder_base::types::{Bytes, CallTimeouts, ClusterId, NodeId};
 use solder_peer::{
     Frame, JoinClient, JoinCredentials, JoinError, JoinFrame, JoinHandler, JoinRequest,
     JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList, Options, PeerUrl,

@@ -35,10 +35,9 @@ use std::time::{Duration, Instant};
 use futures_lite::future::{BoxedLocal, or, pending};
 use smol::channel::Receiver;
 use solder_base::signal::{returning, within};
-use solder_base::types::txn;
 use solder_base::types::{
     Backoff, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp,
-    TxnRequest, scaled_timeout,
+    TxnRequest, scaled_timeout, txn,
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALERT_FAILED, SWITCH_ALERT};

@@ -9,11 +9,10 @@ use solder_base::logging::hide_secrets;
 use solder_cluster::board;
 use solder_config::{HostInfo, Settings, Sources};
 
-use crate::CliResult;
-use crate::sections;
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::exec_start;
 use crate::support::systemd::service_user::ServiceUser;
+use crate::{CliResult, sections};
 
 /// Returns `None` if the server cannot start, so that the previous copy must stay. If no valid
 /// configuration is known, the result may be invalid too. The server then reports the error.

@@ -21,9 +21,9 @@ use async_io::Timer;
 use futures_lite::FutureExt as _;
 use solder_base::tls::sha256;
 use solder_base::types::{Bytes, Error, MemberRow, MembershipChange, NodeId, hex};
-use solder_peer::token_label;
 use solder_peer::{
     JoinHandler, JoinRequest, JoinResponse, JoinVerifier, LocalBoxFuture, MemberList, PeerUrl,
+    token_label,
 };
 
 use super::error::AdmissionError;

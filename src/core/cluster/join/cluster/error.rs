@@ -1,8 +1,7 @@
 //! Errors of inviting and admitting boards.
 
 use solder_base::types::{Error, NodeId};
-use solder_peer::token_label;
-use solder_peer::{JoinResponse, ListenError};
+use solder_peer::{JoinResponse, ListenError, token_label};
 
 use super::admission::NAME_BYTES_MAX;
 use super::tokens::TOKENS_MAX;

@@ -9,8 +9,7 @@
 //! and so on.
 
 use async_io::block_on;
-use solder_base::types::CallTimeouts;
-use solder_base::types::{Bytes, Command, MemberRow, NodeId};
+use solder_base::types::{Bytes, CallTimeouts, Command, MemberRow, NodeId};
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
 use test_support::{assert_contains, wait};

@@ -11,8 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use domain::base::Rtype;
 use test_support::wait;
 
-use crate::cluster::joining::fixture::mdns;
-use crate::cluster::joining::fixture::{Avahi, LanFixture};
+use crate::cluster::joining::fixture::{Avahi, LanFixture, mdns};
 
 const LOG_SERVICE_PUBLISHED: &str = "on this network as";
 const LOG_NAME_USED_BY_NEIGHBOUR: &str = "shop.local for the service shop: 10.77.0.2 already has";

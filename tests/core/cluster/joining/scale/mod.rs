@@ -27,14 +27,14 @@ mod table;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
+use counters::Counters;
+use table::{IdleCost, LoadCost, Memory, Row};
 use test_support::program::{is_benchmark, server_binary};
 use test_support::random::env_number;
 use test_support::watch::ResumingWatch;
 use test_support::{Cluster, Server, print_uncaptured, require, wait};
 
 use super::fixture::loopback;
-use counters::Counters;
-use table::{IdleCost, LoadCost, Memory, Row};
 
 const BENCHMARK_CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
