@@ -45,8 +45,7 @@ pub trait KeyRules {
         need: &'a Need,
     ) -> Boxed<'a, ApiResult>;
 
-    /// Fails if a token with the right to switch devices may not have these needs. When such a
-    /// token is created, there are no needs.
+    /// Fails if a token with the right to switch devices may not have these needs.
     fn check_switching<'a>(
         &self,
         api: &'a Api,
@@ -74,6 +73,14 @@ pub trait KeyRules {
     ) -> Boxed<'a, HandlerResult<bool>> {
         Box::pin(ready(Ok(false)))
     }
+
+    /// Runs before an access token is created. An error prevents that.
+    fn prepare_token<'a>(
+        &self,
+        api: &'a Api,
+        name: &'a str,
+        rights: &'a Rights,
+    ) -> Boxed<'a, ApiResult>;
 
     /// Withdraws what access tokens that are no longer valid have left waiting.
     fn withdraw_revoked<'a>(&self, _: &'a Api) -> Boxed<'a, Result<(), Error>> {
@@ -177,21 +184,6 @@ impl Api {
             }
         }
         Ok(())
-    }
-
-    /// Applies the further limits of a token for switching devices.
-    pub(crate) async fn check_switching(
-        &self,
-        token: &str,
-        rights: &Rights,
-        needs: &[Need],
-    ) -> ApiResult {
-        match self.guarded_keys.rules() {
-            Some(rules) if rights.switches_devices() => {
-                rules.check_switching(self, token, rights, needs).await
-            }
-            _ => Ok(()),
-        }
     }
 
     /// See [`KeyRules::withdraw_revoked`].

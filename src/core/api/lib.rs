@@ -440,7 +440,7 @@ impl Api {
     }
 
     /// Counts the keys in a range.
-    pub async fn count_keys(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
+    async fn count_keys(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
         let request = RangeRequest { range, count_only: true, ..RangeRequest::default() };
         let mut reader = self.member.range(request, serializable).await?;
 

@@ -25,6 +25,11 @@ impl Program {
         RUNNING.get().expect("`main` has been called")
     }
 
+    /// Tells whether this is the core alone, without devices, services, tools and the web UI.
+    pub(crate) fn is_core_only(&self) -> bool {
+        self.settings.is_empty()
+    }
+
     /// Returns the extension that has the top-level command `name`.
     pub(crate) fn owner_of(&self, name: &str) -> Option<&'static dyn Commands> {
         self.commands.iter().copied().find(|extension| extension.has_command(name))

@@ -88,6 +88,10 @@ pub(crate) fn with_advice(error: FileError, sections: Sections) -> FileError {
     }
 
     match error {
+        // The usual advice is to remove the header, which would damage a valid file of `solder`.
+        FileError::Line { line, source: LineError::Value { key, .. } } => {
+            LineError::ExtensionTable { name: key }.at(line)
+        }
         FileError::Line { line, source } => LineError::NoExtensions(Box::new(source)).at(line),
         error => error,
     }

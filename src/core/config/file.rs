@@ -85,6 +85,8 @@ pub enum LineError {
     NotEditable { key: String },
     #[error("{0}\n{USE_SOLDER}")]
     NoExtensions(Box<LineError>),
+    #[error("unknown table `{name}`\n{USE_SOLDER}")]
+    ExtensionTable { name: String },
 }
 
 impl LineError {

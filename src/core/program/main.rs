@@ -12,7 +12,7 @@ static CORE: Program = Program {
     settings: &[],
     components: &[&guard::Guard],
     backup_parts: &[],
-    commands: &[],
+    commands: &[&guard::Guard],
 };
 
 fn main() -> ExitCode {

@@ -3,6 +3,7 @@
 use serde_json::json;
 use test_support::client::b64;
 use test_support::program::solder;
+use test_support::wait::until;
 use test_support::{Server, assert_contains};
 
 use crate::{core_binary, core_cli, core_server, start_founder, start_invited};
@@ -60,6 +61,15 @@ fn refuses_a_data_directory_with_outputs() {
 }
 
 #[test]
+fn refuses_the_routes_and_tokens_of_extensions() {
+    let server = core_server().started();
+
+    assert_says_to_use_solder(&server.cli().fails("gpio list"));
+    assert_says_to_use_solder(&server.cli().fails("service add web --check off"));
+    assert_says_to_use_solder(&core_cli(&server).fails("access new phone --switch-devices"));
+}
+
+#[test]
 fn shares_a_data_directory_that_has_only_keys() {
     let mut server = Server::new().binary(solder()).started();
     server.cli().ok("put greeting hello");
@@ -84,7 +94,7 @@ fn protects_the_devices_of_another_board() {
     let nested = json!({"failure": [{"request_txn": {"success": [put]}}]});
     let error = core.client().call("/v3/kv/txn", &nested).unwrap_err();
     assert_says_to_use_solder(&format!("{error:?}"));
-    assert_contains(&cli.run("status").stdout, "devices are not shown");
+    assert_contains(&cli.run("status").stdout, "devices and services are not shown");
 
     // A token for a whole prefix may write its keys, but never an output's limit.
     let with_token = |name: &str, flags: &str| {
@@ -101,7 +111,35 @@ fn protects_the_devices_of_another_board() {
     let switching = with_token("phone", "--switch-devices");
     limited.retry("put door closed");
     assert_says_to_use_solder(&switching.fails("get devices/first/heater"));
-    assert_says_to_use_solder(&cli.fails("access new tablet --switch-devices"));
+
+    // A revocation must always work. A new token could adopt the old token's waiting commands.
+    assert_contains(&cli.fails("access revoke writer"), "the revoked token");
+    limited.fails("put door open");
+    assert_says_to_use_solder(&cli.fails("access new writer --prefix other/"));
 
     assert_contains(&cli.ok(["get", LIMIT_KEY]), "first/allowed");
+}
+
+#[test]
+#[ignore = "slow"]
+fn does_not_call_a_cluster_with_services_healthy() {
+    let full = start_founder(Server::new().binary(solder()));
+    full.cli().ok("service add web --check off");
+    let core = start_invited(core_server(), "second", &full);
+
+    until("the status warns", || {
+        core_cli(&core).run("status").stdout.contains("status-incomplete")
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn warns_about_the_outputs_of_a_removed_board() {
+    let full = start_with_limited_heater();
+    let core = start_invited(core_server(), "second", &full);
+    core_cli(&core).retry("put greeting hello");
+
+    let output = core_cli(&full).run("member remove second");
+
+    assert_contains(&output.stderr, "cannot tell whether any outputs were on");
 }

@@ -39,7 +39,13 @@ impl Api {
         }
 
         self.check_reserved(&format!("access token {name}"), &needs).await?;
-        self.check_switching(name, &grant.rights, &needs).await
+
+        if grant.rights.switches_devices()
+            && let Some(rules) = self.guarded_keys.rules()
+        {
+            rules.check_switching(self, name, &grant.rights, &needs).await?;
+        }
+        Ok(())
     }
 
     /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is

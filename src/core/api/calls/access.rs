@@ -54,10 +54,9 @@ async fn create(
         return Err(ApiError::new(Code::InvalidArgument, reason).into());
     }
 
-    api.check_switching(name, &rights, &[]).await?;
-
-    // The new token must not adopt the waiting commands of an expired token with its name.
-    api.withdraw_revoked().await?;
+    if let Some(rules) = api.guarded_keys.rules() {
+        rules.prepare_token(api, name, &rights).await?;
+    }
 
     let created = api.member.auth().create_token(name, rights, ttl_s).await?;
     Ok(rpc::AccessNewResponse {

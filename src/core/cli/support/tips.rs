@@ -32,8 +32,10 @@ pub(crate) fn with_tip(mut error: clap::Error, program: &str, command: &str) -> 
 
 /// A program without extensions does not know their commands, so any unknown command may be theirs.
 fn with_extensions_tip(mut error: clap::Error, command: &str) -> clap::Error {
-    let Program { name, commands, .. } = Program::running();
-    if commands.is_empty() && command.is_empty() && error.kind() == ErrorKind::InvalidSubcommand {
+    let program = Program::running();
+    let is_unknown = command.is_empty() && error.kind() == ErrorKind::InvalidSubcommand;
+    if program.is_core_only() && is_unknown {
+        let name = program.name;
         let tip = format!("{name} has no devices, services or tools. For those, use 'solder'");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }

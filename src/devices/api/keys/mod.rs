@@ -83,6 +83,12 @@ impl KeyRules for DeviceKeyRules {
         Box::pin(async move { permissions::reject_switching(token, needs) })
     }
 
+    /// The new token must not adopt the waiting commands of an expired token with its name.
+    fn prepare_token<'a>(&self, api: &'a Api, _: &'a str, _: &'a Rights) -> Boxed<'a, ApiResult> {
+        let withdrawal = self.withdraw_revoked(api);
+        Box::pin(async { Ok(withdrawal.await?) })
+    }
+
     fn write<'a>(
         &'a self,
         api: &'a Api,

@@ -124,8 +124,7 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     let ReceivedStatus { status, json } = received;
 
     let needs_attention = status.conditions.iter().any(Condition::needs_attention);
-    let has_extensions = !Program::running().commands.is_empty();
-    let web_ui_hint = has_extensions.then(|| web_ui_hint(session));
+    let web_ui_hint = (!Program::running().is_core_only()).then(|| web_ui_hint(session));
     session.printer().print(&StatusReport { json, status, totals, web_ui_hint })?;
 
     if needs_attention {
