@@ -25,7 +25,7 @@ pub(super) fn list(flags: &Flags) -> CliResult {
     let guards =
         GuardFile::read(&settings.data_dir).map_err(|error| CliError::other(error.to_string()))?;
 
-    let mut output = Output::new();
+    let mut output = Output::stdout();
     for (name, guard) in guards {
         if guard.limit.is_some() {
             output.line(format_args!("limit {name}"));

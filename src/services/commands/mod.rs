@@ -13,7 +13,7 @@ use solder_process::CliResult;
 enum ServicesCommand {
     /// Register services and find them by name.
     #[command(subcommand)]
-    Service(service::ServiceCommand),
+    Service(Box<service::ServiceCommand>),
     #[command(hide = true)]
     Singleton(singleton::SingletonArgs),
 }
@@ -36,7 +36,7 @@ impl ServicesCommand {
     fn run(self, context: Context) -> CliResult {
         match self {
             ServicesCommand::Service(command) => context
-                .run_client(command.needs(), |session| Box::pin(service::run(command, session))),
+                .run_client(command.needs(), |session| Box::pin(service::run(*command, session))),
             ServicesCommand::Singleton(args) => singleton::run(&args),
         }
     }

@@ -65,7 +65,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
 
     if file == Path::new("-") || file == Path::new("/dev/stdout") {
         let text = render::text(&template).await?;
-        Output::new().bytes(&text);
+        Output::stdout().bytes(&text);
         return Ok(());
     }
     if is_same_file(&file, &template.path) {

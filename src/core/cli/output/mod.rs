@@ -2,7 +2,7 @@
 
 /// Like `println!`, but writes through `Output`, which escapes control characters for a terminal.
 macro_rules! outln {
-    ($($line:tt)*) => { $crate::Output::new().line(format_args!($($line)*)) };
+    ($($line:tt)*) => { $crate::Output::stdout().line(format_args!($($line)*)) };
 }
 
 pub(crate) mod error_format;
@@ -27,7 +27,7 @@ pub struct Output {
 }
 
 impl Output {
-    pub fn new() -> Output {
+    pub fn stdout() -> Output {
         let out = io::stdout().lock();
         Output { is_terminal: out.is_terminal(), out: BufWriter::new(out) }
     }

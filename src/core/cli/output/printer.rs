@@ -55,7 +55,7 @@ impl Printer {
     /// Prints a report and flushes standard output. JSON takes exactly one line, so a command that
     /// keeps running can print one report for each event.
     pub fn print(self, report: &impl Report) -> CliResult {
-        self.write(report, &mut Output::new())
+        self.write(report, &mut Output::stdout())
     }
 
     /// Prints the result of a setup command, which does nothing when it is repeated. The JSON gets

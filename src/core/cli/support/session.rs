@@ -248,7 +248,7 @@ impl Session {
             }
             rendered => rendered?,
         };
-        Output::new().bytes(&text);
+        Output::stdout().bytes(&text);
         Ok(())
     }
 

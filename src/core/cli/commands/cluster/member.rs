@@ -374,7 +374,7 @@ fn print_environment(name: &str, id: u64, peer_urls: &str, members: &[Member], s
     }
 
     let quote = |text: &str| go::quote(text.as_bytes());
-    let mut output = Output::new();
+    let mut output = Output::stdout();
     output.line("");
     output.line(format_args!("{prefix}_NAME={}", quote(name)));
     output.line(format_args!("{prefix}_INITIAL_CLUSTER={}", quote(&cluster.join(","))));

@@ -51,7 +51,7 @@ pub(crate) async fn run(args: ElectArgs, session: &Session) -> CliResult {
 fn print_leadership(held: &RangeResponse, session: &Session) -> CliResult {
     match held.kvs.first() {
         Some(kv) if session.prints_plain_text() && !session.as_etcdctl => {
-            let mut output = Output::new();
+            let mut output = Output::stdout();
             output.bytes(&session.style.line(&kv.key));
             output.bytes(&session.style.line(&kv.value));
             output.line(kv.create_revision);

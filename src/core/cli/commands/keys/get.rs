@@ -79,7 +79,7 @@ pub(crate) async fn run(args: GetArgs, session: &Session) -> CliResult {
     }
 
     let style = Style { value_only, ..session.style };
-    Output::new().bytes(&style.render(&Response::Get(&response))?);
+    Output::stdout().bytes(&style.render(&Response::Get(&response))?);
     Ok(())
 }
 

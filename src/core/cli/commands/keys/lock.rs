@@ -197,7 +197,7 @@ pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult
 fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     match held.kvs.first() {
         Some(kv) if session.prints_plain_text() && !session.as_etcdctl => {
-            let mut output = Output::new();
+            let mut output = Output::stdout();
             output.bytes(&session.style.line(&kv.key));
             output.line(kv.create_revision);
             Ok(())

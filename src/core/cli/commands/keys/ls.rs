@@ -26,7 +26,7 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
         return Err(format.unsupported());
     }
 
-    let mut output = Output::new();
+    let mut output = Output::stdout();
     let mut names = Vec::new();
     let directory = store::directory(&args.prefix.as_ref().map(os_bytes).unwrap_or_default());
     let mut range = KeyRange::prefix(&directory);

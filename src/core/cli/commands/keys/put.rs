@@ -277,7 +277,7 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
 /// `simple` prints the key; the other formats print what a `get` of it returns.
 fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> CliResult {
     if session.prints_plain_text() {
-        Output::new().bytes(&session.style.line(key));
+        Output::stdout().bytes(&session.style.line(key));
         return Ok(());
     }
 

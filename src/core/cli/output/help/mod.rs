@@ -48,7 +48,7 @@ pub(crate) fn completion(args: &CompletionArgs, command: Command) -> CliResult {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, name, &mut script);
 
-    Output::new().bytes(&script);
+    Output::stdout().bytes(&script);
     Ok(())
 }
 

@@ -134,7 +134,7 @@ fn inspect(paths: &WalPaths, item: &mut dyn FnMut(WalItem<'_>)) -> CliResult<Wal
 }
 
 fn dump(paths: &WalPaths, printer: Printer) -> CliResult {
-    let mut output = Output::new();
+    let mut output = Output::stdout();
     let mut printed = Ok(());
     inspect(paths, &mut |item| {
         if printed.is_ok() {
