@@ -1,4 +1,4 @@
-//! Polls the other boards for their [`BoardReport`]s.
+//! Polls the other boards for their `BoardReport`s.
 //!
 //! Polling runs only while a client is viewing the boards, and all clients share the responses.
 //! Requests go over the peer connections (see `board_calls`).

@@ -1,7 +1,7 @@
-//! Builds each [`BoardStatus`] from this board's view of the cluster and the [`BoardReport`] that
+//! Builds each [`BoardStatus`] from this board's view of the cluster and the `BoardReport` that
 //! `peers` has fetched. The wording is that of `solder member list` and `solder endpoint status`.
 //!
-//! To report something new about a board, add it to [`BoardDetails`] and set it in [`own_report`].
+//! To report something new about a board, add it to [`BoardDetails`] and set it in `own_report`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

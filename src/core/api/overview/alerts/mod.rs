@@ -4,8 +4,8 @@
 //! One cause sends one alert, which names its consequences (see [`Causes`]). The alert is repeated
 //! only if a serious consequence is added.
 //!
-//! The board that holds the key [`SENDER_KEY`] sends the alerts. It records each alert in
-//! [`SENT_KEYS`] as soon as the program has succeeded, so that its successor can continue. If the
+//! The board that holds the key `SENDER_KEY` sends the alerts. It records each alert in
+//! `SENT_KEYS` as soon as the program has succeeded, so that its successor can continue. If the
 //! board fails between those two steps, the alert is sent again: recording it first could lose it.
 //! The other boards with `on-alert` track the same conditions, so a takeover does not restart the
 //! one-minute delay.
