@@ -1,4 +1,5 @@
 //! Messages for invitations, with which boards join a cluster. These calls are a Solder extension.
+//! In them, `replica` means a permanent learner: a member that holds the data, but never votes.
 //!
 //! Macros generate the routes and the JSON and protobuf codecs:
 //!

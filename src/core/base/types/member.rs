@@ -42,8 +42,8 @@ pub struct MemberRow {
     /// Identifies its hardware, so that a board is recognized when it comes back without its data.
     /// Empty: unknown, or shared with another board.
     pub board: Bytes,
-    /// The member holds data only, and never votes.
-    pub is_replica: bool,
+    /// The member holds the data, but never votes. Users see it as the role `replica`.
+    pub is_permanent_learner: bool,
     /// When it became a voter or learner, in Unix seconds on the clock of the board that caused the
     /// change. It is only used for display. 0 means unknown.
     pub since_s: u64,
@@ -66,8 +66,10 @@ pub struct RoleChange {
 
 impl MemberRow {
     pub fn encode(&self) -> Bytes {
-        let fits_v1 =
-            self.key.is_empty() && self.board.is_empty() && !self.is_replica && self.since_s == 0;
+        let fits_v1 = self.key.is_empty()
+            && self.board.is_empty()
+            && !self.is_permanent_learner
+            && self.since_s == 0;
         if !fits_v1 {
             return encode(ROW_V2, self);
         }

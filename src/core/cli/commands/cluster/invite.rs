@@ -64,7 +64,8 @@ struct AddArgs {
 enum Role {
     #[default]
     Auto,
-    Replica,
+    #[value(name = "replica")]
+    PermanentLearner,
 }
 
 pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
@@ -137,7 +138,7 @@ async fn add(args: AddArgs, session: &Session) -> CliResult {
     let request = InviteRequest {
         ttl: input::ceil_seconds(args.ttl.unwrap_or(DEFAULT_TTL)),
         uses: args.uses,
-        replica: args.role == Role::Replica,
+        replica: args.role == Role::PermanentLearner,
     };
     // With `--card`, this creates a single-use invitation, writes it to the SD card, and returns
     // true.

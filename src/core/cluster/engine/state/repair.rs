@@ -107,7 +107,8 @@ impl EngineState {
 
     fn may_be_promoted(&self, id: NodeId) -> bool {
         let has_autopilot = self.member_table.cluster.voters_max > 0;
-        has_autopilot && self.member_table.latest_row(id).is_some_and(|row| !row.is_replica)
+        has_autopilot
+            && self.member_table.latest_row(id).is_some_and(|row| !row.is_permanent_learner)
     }
 
     /// Autopilot's only step on a damaged leader. The only voter needs a successor.
