@@ -9,22 +9,21 @@
 //! The *chain* is the sequence of segments that make up the WAL. It has no gaps, and only its last
 //! segment may still grow. Slots are reused oldest first, so its newest segments always remain.
 //!
-//! A slot without a readable header only counts as spare if none of its batches could belong to the
-//! chain or follow it. A header is synced before its segment's first batch, so a torn header can
-//! only be followed by zeros or stale data. A segment that has lost both copies of its header is
-//! still readable if its first batch is intact, because that batch reveals the seed of the CRCs.
+//! A slot without a readable header is a spare, unless `damage::lost_segments` finds that it held a
+//! segment of the chain.
 //!
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
 //! holds two copies of its header, then numbered *batches* of records.
 
-use std::mem;
-
 use solder_base::types::Index;
 
-use super::batch::{BATCH_HEADER_BYTES, BatchHeader, claimed_sequence};
+use super::damage::lost_segments::{
+    add_headerless_segments, find_claim, invalid_size, lost_header, missing_segment,
+    segment_from_first_batch, wrong_size,
+};
 use super::disk::{Slot, SlotReader, read_slot};
 use super::error::{WalDamage, WalError};
-use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, block_start};
+use super::format::BLOCK;
 use super::header::{HeaderCopy, SegmentHeader};
 
 /// The size of one read while searching.
@@ -56,16 +55,6 @@ pub(super) struct Spare {
     pub max_sequence: u64,
 }
 
-impl Spare {
-    /// Returns the damage if the slot may have held a segment after segment `newest`.
-    pub(super) fn may_follow(&self, disk: &impl SlotReader, newest: u64) -> Option<WalDamage> {
-        if self.bytes < SEGMENT_BLOCKS_MIN * BLOCK {
-            return invalid_size(disk, self.slot, self.bytes);
-        }
-        (self.max_sequence > newest).then(|| lost_header(disk, self.slot, self.max_sequence))
-    }
-}
-
 /// All slots, sorted into the chain and spare ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SegmentLayout {
@@ -88,7 +77,7 @@ impl SegmentLayout {
         for &(slot, bytes) in slots {
             layout.add(disk, slot, bytes)?;
         }
-        layout.add_headerless_segments(disk, applied)?;
+        add_headerless_segments(&mut layout, disk, applied)?;
         layout.chain.sort_by_key(|segment| segment.header.sequence);
 
         layout.check_same_owner(disk)?;
@@ -134,32 +123,6 @@ impl SegmentLayout {
         Ok(())
     }
 
-    /// Finds the spare slots that are really segments of the chain, and have lost their header.
-    fn add_headerless_segments(
-        &mut self,
-        disk: &mut impl SlotReader,
-        applied: Option<Index>,
-    ) -> Result<(), WalError> {
-        // An older segment without a header is normal after a power cut during the reuse of its
-        // slot, unless the store still needs that segment.
-        let headers = self.chain.iter().map(|segment| &segment.header);
-        let needs_older = applied
-            .is_some_and(|applied| headers.clone().all(|header| header.preceding.index > applied));
-        let oldest =
-            headers.map(|header| header.sequence).min().filter(|_| !needs_older).unwrap_or(1);
-
-        for spare in mem::take(&mut self.spares) {
-            if spare.max_sequence >= oldest {
-                self.damage.get_or_insert(lost_header(disk, spare.slot, spare.max_sequence));
-            }
-            match segment_from_first_batch(disk, spare.slot, spare.bytes, oldest)? {
-                Some(segment) => self.chain.push(segment),
-                None => self.spares.push(spare),
-            }
-        }
-        Ok(())
-    }
-
     /// Checks that all segments belong to the same member.
     fn check_same_owner(&self, disk: &impl SlotReader) -> Result<(), WalError> {
         let mut segments = self.chain.iter().filter(|segment| segment.has_header);
@@ -174,40 +137,6 @@ impl SegmentLayout {
         }
         Ok(())
     }
-}
-
-/// Identifies a segment from `sequence_min` on by its first batch. No later batch will do, because
-/// any later block could be part of a client's value.
-fn segment_from_first_batch(
-    disk: &mut impl SlotReader,
-    slot: Slot,
-    bytes: u64,
-    sequence_min: u64,
-) -> Result<Option<Segment>, WalError> {
-    let Ok(segment_bytes) = u32::try_from(bytes) else { return Ok(None) };
-    if invalid_size(disk, slot, bytes).is_some() {
-        return Ok(None);
-    }
-
-    let start = read_slot(disk, slot, BATCHES_START, BATCH_HEADER_BYTES as u64)?;
-    let Some((batch, crc_seed)) = BatchHeader::decode_without_seed(&start) else { return Ok(None) };
-    let payload_offset = BATCHES_START + BATCH_HEADER_BYTES as u64;
-    let payload_bytes = u64::from(batch.payload_bytes);
-    if batch.sequence < sequence_min || payload_offset + payload_bytes > bytes {
-        return Ok(None);
-    }
-    if !batch.matches_payload(&read_slot(disk, slot, payload_offset, payload_bytes)?, crc_seed) {
-        return Ok(None);
-    }
-
-    let header = SegmentHeader {
-        sequence: batch.sequence,
-        first_batch: batch.number,
-        crc_seed,
-        segment_bytes,
-        ..SegmentHeader::default()
-    };
-    Ok(Some(Segment { has_header: false, ..Segment::new(slot, header) }))
 }
 
 /// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or
@@ -239,60 +168,4 @@ fn read_header_copy(
 
     let block = read_slot(disk, slot, offset, BLOCK)?;
     Ok(SegmentHeader::decode(&block))
-}
-
-/// Returns the highest segment sequence that a batch from `number_min` on claims, or 0.
-pub(super) fn find_claim(
-    disk: &mut impl SlotReader,
-    slot: Slot,
-    bytes: u64,
-    number_min: u64,
-) -> Result<u64, WalError> {
-    let end = block_start(bytes);
-    let mut max_sequence = None;
-    for offset in (BATCHES_START..end).step_by(READ_BYTES as usize) {
-        let chunk = read_slot(disk, slot, offset, READ_BYTES.min(end - offset))?;
-        for block in chunk.chunks_exact(BLOCK as usize) {
-            max_sequence = max_sequence.max(claimed_sequence(block, number_min));
-        }
-    }
-    Ok(max_sequence.unwrap_or(0))
-}
-
-/// Returns the damage if `next` does not directly follow `previous`.
-pub(super) fn missing_segment(
-    disk: &impl SlotReader,
-    previous: &Segment,
-    next: &Segment,
-) -> Option<WalDamage> {
-    let expected = previous.header.sequence + 1;
-    let found = next.header.sequence;
-    if found == expected {
-        return None;
-    }
-
-    let what = format!("segment {expected} is missing (found segment {found})");
-    Some(WalDamage::at(disk, next.slot, 0, what))
-}
-
-pub(super) fn lost_header(disk: &impl SlotReader, slot: Slot, sequence: u64) -> WalDamage {
-    let what = format!("both copies of the header of segment {sequence} are unreadable");
-    WalDamage::at(disk, slot, 0, what)
-}
-
-/// Returns the damage if no segment can have this size.
-fn invalid_size(disk: &impl SlotReader, slot: Slot, bytes: u64) -> Option<WalDamage> {
-    if bytes.is_multiple_of(BLOCK) && bytes >= SEGMENT_BLOCKS_MIN * BLOCK {
-        return None;
-    }
-    Some(wrong_size(disk, slot, bytes, (bytes + 1).next_multiple_of(BLOCK)))
-}
-
-/// Describes a file that has the size `bytes`, although `written` bytes were written.
-fn wrong_size(disk: &impl SlotReader, slot: Slot, bytes: u64, written: u64) -> WalDamage {
-    let what = format!(
-        "the file is {bytes} bytes long, but at least {written} were written. A power cut cannot \
-         cause this"
-    );
-    WalDamage::at(disk, slot, bytes, what)
 }

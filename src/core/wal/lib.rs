@@ -39,25 +39,21 @@
 //! 8. A segment is reused once the store has flushed everything before the next segment. The next
 //!    segment's header repeats what is still needed: the preceding entry's id and the hard state.
 //!
-//! | Damage | Result | Module |
-//! |---|---|---|
-//! | *Covered*: the store and the rest of the WAL prove that nothing is lost | `Wal::open` reports it once, and replaces the files | `coverage`, `replacement` |
-//! | One flipped bit in a batch | The checksums locate it, so it is covered | `broken_batch` |
-//! | Entries or a vote may be lost | `Wal::open` fails. `Wal::open_for_repair` and salvage keep the log before the damage | `survey`, `salvage` |
-//! | Found while the WAL is open | A new segment and a flush of the store cover it | `check` |
-//!
-//! At startup, a board can tell a flipped bit in its last batch from a torn write (`broken_batch`).
-//! It cannot tell if whole sectors of its last batches are lost or stale, or if its newest segment
-//! was deleted. In a cluster, the other members can. A single board starts from an older state.
-//!
 //! The WAL keeps little in memory: an encoded copy of one `write`, and at startup the entries that
 //! the store lacks. It uses no threads or clocks and makes no Raft decisions. A single thread calls
 //! it, and every call blocks.
+//!
+//! # Reading order
+//!
+//! 1. The bytes: `record`, `batch` and `header`.
+//! 2. Writing: `log`, and `ring` for the reuse of files. `disk` is what they need from a disk.
+//! 3. Starting after a power cut: `recovery`, `survey`, `scan` and `replay`. `layout` puts the
+//!    segments in order.
+//!
+//! `damage` has all handling of damage, and `inspect` prints a WAL. Both can be skipped.
 
 mod batch;
-mod broken_batch;
-mod check;
-mod coverage;
+mod damage;
 mod directory;
 mod disk;
 mod error;
@@ -66,22 +62,17 @@ mod header;
 mod inspect;
 mod layout;
 mod log;
-mod members;
 mod packed_batch;
-mod padded_disk;
 mod record;
 mod recovery;
-mod replacement;
 mod replay;
 mod ring;
-mod salvage;
 mod scan;
 mod survey;
-mod text;
 mod trailer;
 
 pub use batch::BatchHeader;
-pub use check::{CheckStatus, WalCheck};
+pub use damage::{CheckStatus, DiscardedEntries, Salvage, SalvagePlan, WalCheck, peek_correction};
 pub use directory::{PendingSegment, WalDirectory};
 pub use disk::{Disk, Slot};
 pub use error::{DiskOperation, WalDamage, WalError};
@@ -90,8 +81,5 @@ pub use header::SegmentHeader;
 pub use inspect::{Inspector, WalItem, WalSummary};
 pub use log::{Options, Wal};
 pub use record::Record;
-pub use recovery::{
-    Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek, peek_correction, peek_despite_loss,
-};
+pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek, peek_despite_loss};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
-pub use salvage::{DiscardedEntries, Salvage, SalvagePlan};

@@ -4,7 +4,6 @@
 //! - `sync` makes the batches durable. It is required before the next write.
 //! - `release` recycles the segments whose entries the store has flushed.
 //! - `ensure_spare` keeps a slot ready for the next segment.
-//! - `check` looks for damage, and `retire_segments` makes the WAL independent of it.
 //!
 //! Invariants:
 //! - A batch is only written once the previous batch is durable. A segment's header is durable
@@ -12,7 +11,7 @@
 //! - After an error other than `Full`, every call fails: the state of the disk is unknown.
 //! - `Full` means that there was no space, and that nothing was written.
 //!
-//! Opening and reading the WAL is in `recovery`.
+//! Opening and reading the WAL is in `recovery`. The last `impl` block only deals with damage.
 //!
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
 //! holds two copies of its header, then numbered *batches* of records. A *spare* is a slot that is
@@ -25,16 +24,14 @@ use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Member
 
 use super::PendingSegment;
 use super::batch::BATCH_HEADER_BYTES;
-use super::check::{CheckStatus, WalCheck};
+use super::damage::{CheckStatus, Replacement, WalCheck};
 use super::disk::{Disk, Slot, read_slot, remove_set_aside, sync_slot};
 use super::error::WalError;
-use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, VERSION, block_start};
+use super::format::{BATCHES_START, BLOCK, VERSION, block_start};
 use super::header::SegmentHeader;
 use super::layout::Segment;
 use super::packed_batch::{BATCH_BYTES_MAX, PackedBatch};
 use super::record::Record;
-use super::recovery::{self, Recovered, StoreCheckpoint};
-use super::replacement::Replacement;
 use super::ring::{LiveSegment, SegmentRing};
 use super::scan::batch_alignment;
 use super::survey::Survey;
@@ -114,85 +111,9 @@ struct BlockWrite {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Opens the WAL on the disk, or creates one if there is none.
-    ///
-    /// Everything returned is durable: data that an earlier process left unsynced has now been
-    /// synced or is lost. A torn last batch is discarded with a warning. Damage that has lost
-    /// nothing is repaired, and reported in `Recovered::damage`. Any other damage is an error and
-    /// leaves the files unchanged.
-    pub fn open(
-        mut disk: D,
-        options: Options,
-        checkpoint: StoreCheckpoint<'_>,
-        rng: fastrand::Rng,
-    ) -> Result<(Wal<D>, Recovered), WalError> {
-        let survey = recovery::survey(&mut disk, &options, Some(checkpoint))?;
-        if let Some(loss) = survey.coverage.loss() {
-            return Err(loss.clone().into());
-        }
-        Wal::from_survey(disk, options, survey, Some(checkpoint), rng)
-    }
-
-    /// Like `open`, for a member that can get data back from its peers.
-    ///
-    /// If entries or a vote may be lost, it sets `Recovered::loss` and changes no file. The first
-    /// `write` must then begin with a hard state that keeps the member from voting. That write
-    /// replaces the damaged files, so that a crash leaves either the damage or that hard state.
-    ///
-    /// Pass no checkpoint if the store is unreadable. The log then starts after the newest entry
-    /// that is known to be committed, and damaged files always remain until the first write.
-    pub fn open_for_repair(
-        mut disk: D,
-        options: Options,
-        checkpoint: Option<StoreCheckpoint<'_>>,
-        rng: fastrand::Rng,
-    ) -> Result<(Wal<D>, Recovered), WalError> {
-        let survey = recovery::survey(&mut disk, &options, checkpoint)?;
-        Wal::from_survey(disk, options, survey, checkpoint, rng)
-    }
-
-    fn from_survey(
-        disk: D,
-        options: Options,
-        survey: Survey,
-        checkpoint: Option<StoreCheckpoint<'_>>,
-        rng: fastrand::Rng,
-    ) -> Result<(Wal<D>, Recovered), WalError> {
-        let bytes = u64::from(options.segment_bytes);
-        assert!(
-            bytes.is_multiple_of(BLOCK) && bytes >= SEGMENT_BLOCKS_MIN * BLOCK,
-            "segments of {bytes} bytes are not whole blocks, or too small"
-        );
-
-        let (mut wal, recovered) = recovery::recover(disk, options, survey, rng)?;
-        let Some(checkpoint) = checkpoint.filter(|_| recovered.loss.is_none()) else {
-            return Ok((wal, recovered));
-        };
-        wal.release(checkpoint.applied);
-
-        // A full disk must not prevent the member from starting.
-        match wal.replace_damaged_files(&[], &recovered.members).and_then(|()| wal.ensure_spare()) {
-            Ok(()) | Err(WalError::Full { .. }) => Ok((wal, recovered)),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Closes the WAL, so that it can be opened with another checkpoint.
     pub fn into_disk(self) -> D {
         self.disk
-    }
-
-    /// Returns a WAL that replaces its damaged files before it writes.
-    pub(super) fn damaged(
-        disk: D,
-        options: Options,
-        rng: fastrand::Rng,
-        survey: &Survey,
-    ) -> Wal<D> {
-        let ring = SegmentRing::new(Vec::new(), Vec::new());
-        let tail = WalTail { hard_state: survey.coverage.hard_state(), ..WalTail::default() };
-        let replacement = Some(Replacement::new(survey));
-        Wal { replacement, ..Wal::resume(disk, options, rng, ring, tail) }
     }
 
     /// Returns a WAL that continues writing at `tail`.
@@ -320,67 +241,6 @@ impl<D: Disk> Wal<D> {
     /// The numbers of segments in use, and of spare ones.
     pub fn segments(&self) -> (usize, usize) {
         self.ring.counts()
-    }
-
-    /// Reads the next slice of the live segments from the disk, bypassing the page cache. A slice
-    /// ends with the batch that reaches `bytes_max`. The WAL may be used between slices.
-    pub fn check(&mut self, check: &mut WalCheck, bytes_max: u64) -> Result<CheckStatus, WalError> {
-        self.check_not_failed()?;
-        let first_unsynced = self.next_batch - u64::from(self.unsynced);
-        check.read_slice(&mut self.disk, &self.ring, first_unsynced, bytes_max, self.options.bugs)
-    }
-
-    /// Continues in a new segment, after `check` has found damage. The damage is covered once the
-    /// store has flushed the returned index. The older files are deleted when they are released,
-    /// and `check` skips them until then.
-    ///
-    /// The previous write must have been synced. After `Full`, the call may be retried.
-    pub fn retire_segments(&mut self, members: &Membership) -> Result<Index, WalError> {
-        assert!(self.replacement.is_none(), "a WAL without segments has none to retire");
-
-        // On a full disk, the rest of the current segment must stay usable.
-        self.ensure_spare()?;
-
-        // Without a batch, the new segment would pass as a spare if it lost its header.
-        self.close_segment();
-        self.write(&[Record::HardState(self.hard_state)], members)?;
-        self.sync()?;
-
-        self.ring.retire_before(self.header.sequence);
-        Ok(self.last.index)
-    }
-
-    /// Deletes the damaged files that this or an earlier process has replaced. It writes nothing if
-    /// there are none.
-    pub fn discard_damaged_files(&mut self) -> Result<(), WalError> {
-        remove_set_aside(&mut self.disk)?;
-        Ok(())
-    }
-
-    /// Carries out the pending replacement, if any, before `records` are written.
-    fn replace_damaged_files(
-        &mut self,
-        records: &[Record],
-        members: &Membership,
-    ) -> Result<(), WalError> {
-        let Some(replacement) = &mut self.replacement else { return Ok(()) };
-        let hard_state = match records.first() {
-            _ if !replacement.has_loss => self.hard_state,
-            Some(Record::HardState(state)) => *state,
-            _ => panic!("the first write after a loss does not begin with a hard state"),
-        };
-
-        let seed = self.rng.u32(..);
-        let (slot, tail) =
-            replacement.execute(&mut self.disk, &self.options, hard_state, members, seed)?;
-        self.replacement = None;
-
-        self.enter_segment(slot, tail.header);
-        self.end = tail.end;
-        self.next_batch = tail.next_batch;
-        self.last = tail.last;
-        self.hard_state = tail.hard_state;
-        Ok(())
     }
 
     fn write_records(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
@@ -635,5 +495,82 @@ impl<D: Disk> Wal<D> {
             Err(WalError::Full { .. }) => Ok(()),
             result => self.latch_error(result),
         }
+    }
+}
+
+/// The calls into `damage`. They are here because they need the private state of the writer.
+impl<D: Disk> Wal<D> {
+    /// Returns a WAL that replaces its damaged files before it writes.
+    pub(super) fn damaged(
+        disk: D,
+        options: Options,
+        rng: fastrand::Rng,
+        survey: &Survey,
+    ) -> Wal<D> {
+        let ring = SegmentRing::new(Vec::new(), Vec::new());
+        let tail = WalTail { hard_state: survey.coverage.hard_state(), ..WalTail::default() };
+        let replacement = Some(Replacement::new(survey));
+        Wal { replacement, ..Wal::resume(disk, options, rng, ring, tail) }
+    }
+
+    /// Reads the next slice of the live segments from the disk, bypassing the page cache. A slice
+    /// ends with the batch that reaches `bytes_max`. The WAL may be used between slices.
+    pub fn check(&mut self, check: &mut WalCheck, bytes_max: u64) -> Result<CheckStatus, WalError> {
+        self.check_not_failed()?;
+        let first_unsynced = self.next_batch - u64::from(self.unsynced);
+        check.read_slice(&mut self.disk, &self.ring, first_unsynced, bytes_max, self.options.bugs)
+    }
+
+    /// Continues in a new segment, after `check` has found damage. The damage is covered once the
+    /// store has flushed the returned index. The older files are deleted when they are released,
+    /// and `check` skips them until then.
+    ///
+    /// The previous write must have been synced. After `Full`, the call may be retried.
+    pub fn retire_segments(&mut self, members: &Membership) -> Result<Index, WalError> {
+        assert!(self.replacement.is_none(), "a WAL without segments has none to retire");
+
+        // On a full disk, the rest of the current segment must stay usable.
+        self.ensure_spare()?;
+
+        // Without a batch, the new segment would pass as a spare if it lost its header.
+        self.close_segment();
+        self.write(&[Record::HardState(self.hard_state)], members)?;
+        self.sync()?;
+
+        self.ring.retire_before(self.header.sequence);
+        Ok(self.last.index)
+    }
+
+    /// Deletes the damaged files that this or an earlier process has replaced. It writes nothing if
+    /// there are none.
+    pub fn discard_damaged_files(&mut self) -> Result<(), WalError> {
+        remove_set_aside(&mut self.disk)?;
+        Ok(())
+    }
+
+    /// Carries out the pending replacement, if any, before `records` are written.
+    pub(super) fn replace_damaged_files(
+        &mut self,
+        records: &[Record],
+        members: &Membership,
+    ) -> Result<(), WalError> {
+        let Some(replacement) = &mut self.replacement else { return Ok(()) };
+        let hard_state = match records.first() {
+            _ if !replacement.has_loss => self.hard_state,
+            Some(Record::HardState(state)) => *state,
+            _ => panic!("the first write after a loss does not begin with a hard state"),
+        };
+
+        let seed = self.rng.u32(..);
+        let (slot, tail) =
+            replacement.execute(&mut self.disk, &self.options, hard_state, members, seed)?;
+        self.replacement = None;
+
+        self.enter_segment(slot, tail.header);
+        self.end = tail.end;
+        self.next_batch = tail.next_batch;
+        self.last = tail.last;
+        self.hard_state = tail.hard_state;
+        Ok(())
     }
 }

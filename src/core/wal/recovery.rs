@@ -2,7 +2,7 @@
 //! where to continue.
 //!
 //! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards
-//! an incomplete last batch. After any other damage, all files are replaced (see `replacement`).
+//! an incomplete last batch. After any other damage, all files are replaced (see `damage`).
 //!
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
 //! holds two copies of its header, then numbered *batches* of records. The *chain* is the
@@ -15,7 +15,7 @@ use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership};
 
 use super::disk::{Disk, Slot, SlotReader, list_slots, read_slot, sync_slot};
 use super::error::{DiskOperation, WalDamage, WalError, is_full};
-use super::format::{BLOCK, block_start};
+use super::format::{BLOCK, SEGMENT_BLOCKS_MIN, block_start};
 use super::header::SegmentHeader;
 use super::layout::{Segment, SegmentLayout};
 use super::log::{Options, Wal, WalTail};
@@ -140,8 +140,73 @@ impl fmt::Display for TornTail {
     }
 }
 
+impl<D: Disk> Wal<D> {
+    /// Opens the WAL on the disk, or creates one if there is none.
+    ///
+    /// Everything returned is durable: data that an earlier process left unsynced has now been
+    /// synced or is lost. A torn last batch is discarded with a warning. Damage that has lost
+    /// nothing is repaired, and reported in `Recovered::damage`. Any other damage is an error and
+    /// leaves the files unchanged.
+    pub fn open(
+        mut disk: D,
+        options: Options,
+        checkpoint: StoreCheckpoint<'_>,
+        rng: fastrand::Rng,
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let survey = survey(&mut disk, &options, Some(checkpoint))?;
+        if let Some(loss) = survey.coverage.loss() {
+            return Err(loss.clone().into());
+        }
+        Wal::from_survey(disk, options, survey, Some(checkpoint), rng)
+    }
+
+    /// Like `open`, for a member that can get data back from its peers.
+    ///
+    /// If entries or a vote may be lost, it sets `Recovered::loss` and changes no file. The first
+    /// `write` must then begin with a hard state that keeps the member from voting. That write
+    /// replaces the damaged files, so that a crash leaves either the damage or that hard state.
+    ///
+    /// Pass no checkpoint if the store is unreadable. The log then starts after the newest entry
+    /// that is known to be committed, and damaged files always remain until the first write.
+    pub fn open_for_repair(
+        mut disk: D,
+        options: Options,
+        checkpoint: Option<StoreCheckpoint<'_>>,
+        rng: fastrand::Rng,
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let survey = survey(&mut disk, &options, checkpoint)?;
+        Wal::from_survey(disk, options, survey, checkpoint, rng)
+    }
+
+    fn from_survey(
+        disk: D,
+        options: Options,
+        survey: Survey,
+        checkpoint: Option<StoreCheckpoint<'_>>,
+        rng: fastrand::Rng,
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let bytes = u64::from(options.segment_bytes);
+        assert!(
+            bytes.is_multiple_of(BLOCK) && bytes >= SEGMENT_BLOCKS_MIN * BLOCK,
+            "segments of {bytes} bytes are not whole blocks, or too small"
+        );
+
+        let (mut wal, recovered) = recover(disk, options, survey, rng)?;
+        let Some(checkpoint) = checkpoint.filter(|_| recovered.loss.is_none()) else {
+            return Ok((wal, recovered));
+        };
+        wal.release(checkpoint.applied);
+
+        // A full disk must not prevent the member from starting.
+        match wal.replace_damaged_files(&[], &recovered.members).and_then(|()| wal.ensure_spare()) {
+            Ok(()) | Err(WalError::Full { .. }) => Ok((wal, recovered)),
+            Err(error) => Err(error),
+        }
+    }
+}
+
 /// Reads what is durable in the WAL of the member that `options` names.
-pub(super) fn survey<D: Disk>(
+fn survey<D: Disk>(
     disk: &mut D,
     options: &Options,
     checkpoint: Option<StoreCheckpoint<'_>>,
@@ -156,7 +221,7 @@ pub(super) fn survey<D: Disk>(
 }
 
 /// Prepares the surveyed WAL for writing, or creates a WAL if there is none.
-pub(super) fn recover<D: Disk>(
+fn recover<D: Disk>(
     mut disk: D,
     options: Options,
     survey: Survey,
@@ -221,14 +286,6 @@ pub fn peek_despite_loss<D: Disk>(
         };
     };
     Ok(Some((header, Recovered::new(survey, Vec::new()))))
-}
-
-/// Returns the flipped bit that opening the WAL would correct to get entries that the store lacks.
-pub fn peek_correction<D: Disk>(
-    disk: &mut D,
-    checkpoint: StoreCheckpoint<'_>,
-) -> Result<Option<WalDamage>, WalError> {
-    Ok(Survey::read(disk, checkpoint, Bugs::default())?.correction)
 }
 
 /// Builds the writer's list of live and spare slots. The whole chain starts out as live.

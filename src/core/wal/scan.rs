@@ -7,7 +7,7 @@
 //! ```
 //!
 //! - If a later batch or segment follows, batch 19 had been synced, so it is corrupt.
-//! - If no power cut can explain its state, it is corrupt too (see `broken_batch`).
+//! - If no power cut can explain its state, it is corrupt too (see `damage::broken_batch`).
 //! - Otherwise batch 19 was never synced or never written, so the WAL ends here.
 //!
 //! A batch is only written after the previous batch is synced, so even its header alone proves that
@@ -23,7 +23,6 @@
 use solder_base::types::{Bug, Bugs};
 
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, resembles_batch};
-use super::broken_batch::{BrokenPayload, correct_flipped_bit};
 use super::disk::{SlotReader, read_slot};
 use super::error::{WalDamage, WalError};
 use super::format::{BATCHES_START, BLOCK};
@@ -62,15 +61,6 @@ pub(super) struct Batch {
     pub header: BatchHeader,
     pub payload: Vec<u8>,
     pub trailer: Option<Trailer>,
-}
-
-/// What is left of a batch that is not complete.
-pub(super) enum Remains {
-    /// At most one byte of the header is wrong.
-    IntactPayload(Batch),
-    /// One bit of the payload was wrong.
-    Corrected(Batch),
-    BrokenPayload(BrokenPayload),
 }
 
 /// What the cursor finds where the next batch should start.
@@ -147,12 +137,6 @@ impl<'a> SegmentCursor<'a> {
         self.follows_mark = false;
     }
 
-    /// Moves to `offset`, from where `find_later_batch` finds a batch with any number.
-    pub(super) fn seek_any(&mut self, offset: u64) {
-        // Batch numbers start at 1, so every batch is later than number 0.
-        self.seek(offset, 0);
-    }
-
     /// Reads the next batch. The cursor moves on if it is complete.
     pub(super) fn next<D: SlotReader>(&mut self, disk: &mut D) -> Result<NextBatch, WalError> {
         let SegmentHeader { sequence, crc_seed, .. } = self.segment.header;
@@ -175,40 +159,19 @@ impl<'a> SegmentCursor<'a> {
         Ok(NextBatch::Batch(self.accept(header, body)))
     }
 
-    /// Reads a batch even if `next` rejects it. The cursor moves on unless its header is lost.
-    pub(super) fn next_remains<D: SlotReader>(
-        &mut self,
-        disk: &mut D,
-    ) -> Result<Option<Remains>, WalError> {
-        let SegmentHeader { sequence, crc_seed, .. } = self.segment.header;
-        let Some(bytes) = self.read_header(disk)? else { return Ok(None) };
-        let header = BatchHeader::decode_damaged(&bytes, crc_seed, sequence, self.number);
-        let Some(header) = header.filter(|header| self.expects(header)) else { return Ok(None) };
-        let Some(mut body) = self.read_body(disk, &header)? else { return Ok(None) };
-
-        if header.matches_payload(&body[..header.payload_bytes as usize], crc_seed) {
-            return Ok(Some(Remains::IntactPayload(self.accept(header, body))));
-        }
-        if correct_flipped_bit(&header, crc_seed, &mut body) {
-            return Ok(Some(Remains::Corrected(self.accept(header, body))));
-        }
-
-        self.advance(&body);
-        let mut broken = BrokenPayload::examine(&header, crc_seed, body);
-        broken.is_damage |= BatchHeader::decode(&bytes, crc_seed).is_none();
-        Ok(Some(Remains::BrokenPayload(broken)))
-    }
-
     pub(super) fn position(&self) -> BatchPosition {
         BatchPosition { offset: self.offset, number: self.number }
     }
 
-    fn read_header<D: SlotReader>(&self, disk: &mut D) -> Result<Option<Vec<u8>>, WalError> {
+    pub(super) fn read_header<D: SlotReader>(
+        &self,
+        disk: &mut D,
+    ) -> Result<Option<Vec<u8>>, WalError> {
         self.read_range(disk, self.offset, self.offset + BATCH_HEADER_BYTES as u64)
     }
 
     /// Reads the payload and the padding.
-    fn read_body<D: SlotReader>(
+    pub(super) fn read_body<D: SlotReader>(
         &self,
         disk: &mut D,
         header: &BatchHeader,
@@ -232,7 +195,7 @@ impl<'a> SegmentCursor<'a> {
     }
 
     /// Returns the batch at the cursor, and moves past it.
-    fn accept(&mut self, header: BatchHeader, mut body: Vec<u8>) -> Batch {
+    pub(super) fn accept(&mut self, header: BatchHeader, mut body: Vec<u8>) -> Batch {
         let offset = self.offset;
         self.advance(&body);
 
@@ -246,11 +209,11 @@ impl<'a> SegmentCursor<'a> {
         batch
     }
 
-    fn advance(&mut self, body: &[u8]) {
+    pub(super) fn advance(&mut self, body: &[u8]) {
         self.seek(self.offset + (BATCH_HEADER_BYTES + body.len()) as u64, self.number + 1);
     }
 
-    fn expects(&self, header: &BatchHeader) -> bool {
+    pub(super) fn expects(&self, header: &BatchHeader) -> bool {
         header.sequence == self.segment.header.sequence && header.number == self.number
     }
 
@@ -302,23 +265,6 @@ impl<'a> SegmentCursor<'a> {
                 None => self.check_may_be_torn(disk),
             },
         }
-    }
-
-    fn check_may_be_torn<D: SlotReader>(&self, disk: &mut D) -> Result<(), WalError> {
-        let is_damage = match self.clone().next_remains(disk)? {
-            Some(Remains::BrokenPayload(broken)) => broken.is_damage,
-            // A running server may have completed the batch since `next` rejected it.
-            Some(Remains::IntactPayload(_) | Remains::Corrected(_)) => {
-                !matches!(self.clone().next(disk)?, NextBatch::Batch(_))
-            }
-            None => false,
-        };
-        if !is_damage {
-            return Ok(());
-        }
-
-        let what = format!("batch {} has changed since it was written", self.number);
-        Err(self.corruption(disk, what).into())
     }
 
     /// Returns whether `next` starts with the batch that follows the cursor.

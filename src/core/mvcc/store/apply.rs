@@ -11,7 +11,7 @@
 //!   changes already made.
 //! - Later operations of a command see its earlier changes, because they read at `position()`.
 //!
-//! Changes go into the active layer, an in-memory buffer that is later sealed and flushed to the
+//! Changes go into the active layer, an in-memory buffer that is later frozen and flushed to the
 //! database. The *pending* layers are those that are not flushed yet. All changes of one command
 //! share one revision. The state hash is a running checksum, with which members can detect that
 //! they have diverged.
@@ -279,7 +279,7 @@ impl Applier<'_> {
         View { pending: self.pending, base: self.base }
     }
 
-    /// Called between two changes. Seals the active layer if it is large enough, and pauses the
+    /// Called between two changes. Freezes the active layer if it is large enough, and pauses the
     /// command if `ApplyLimits` requires it. To guarantee progress, it never pauses before the
     /// command has made at least one new change.
     ///
@@ -294,9 +294,9 @@ impl Applier<'_> {
             return Ok(());
         }
 
-        if self.limits.should_seal(self.pending) {
+        if self.limits.should_freeze(self.pending) {
             let partial_apply = Some(self.progress(current_delete));
-            self.pending.seal(AppliedState { state: self.state.clone(), partial_apply });
+            self.pending.freeze(AppliedState { state: self.state.clone(), partial_apply });
         }
 
         if self.limits.should_pause(self.pending, new_changes) {

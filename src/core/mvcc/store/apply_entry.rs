@@ -1,7 +1,7 @@
 //! Applies log entries in order, and resumes commands that have paused.
 //!
 //! Changes collect in an in-memory layer, and are *pending* until a flush writes them to the
-//! database. *Sealing* closes the current layer for flushing and starts a new one. A store is
+//! database. *Freezing* closes the current layer for flushing and starts a new one. A store is
 //! *catching up* while it receives a copy of another board's store. It applies no entries during
 //! that time.
 
@@ -45,8 +45,8 @@ impl Store {
         let status = self.apply_next(entry)?;
         self.poisoned = false;
 
-        if self.apply_limits().should_seal(&self.pending) {
-            self.seal();
+        if self.apply_limits().should_freeze(&self.pending) {
+            self.freeze();
         }
         Ok(status)
     }
@@ -129,11 +129,11 @@ impl Store {
         }
     }
 
-    /// Seals the active layer at the current state.
-    pub(super) fn seal(&mut self) {
+    /// Freezes the active layer at the current state.
+    pub(super) fn freeze(&mut self) {
         let as_of =
             AppliedState { state: self.state().clone(), partial_apply: self.partial_apply.clone() };
-        self.pending.seal(as_of);
+        self.pending.freeze(as_of);
     }
 }
 

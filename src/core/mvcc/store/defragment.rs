@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use solder_base::types::EntryId;
 
-use super::integrity::Ledger;
+use super::damage::Ledger;
 use super::{Backend, Inspection, Job, Store, StoreError, Usage, state};
 
 /// A defragmentation job, which can be sent to the flush thread.

@@ -14,7 +14,7 @@
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::checked_read::CheckedRead;
+use super::damage::CheckedRead;
 use super::hash::is_readable;
 use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format};
 

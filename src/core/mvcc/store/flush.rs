@@ -1,4 +1,4 @@
-//! Flushing: writes the oldest sealed layer to the database, and runs one bounded *slice* of
+//! Flushing: writes the oldest frozen layer to the database, and runs one bounded *slice* of
 //! garbage collection (GC), which deletes compacted history.
 //!
 //! ```text
@@ -18,7 +18,7 @@
 //! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see
 //!   `orphans`). The next job repeats the work.
 //!
-//! A *layer* holds applied changes in memory. Once *sealed*, it takes no more changes and can be
+//! A *layer* holds applied changes in memory. Once *frozen*, it takes no more changes and can be
 //! flushed. The *pending limit* bounds the memory of all layers together. A *record* is one change
 //! with its value (table `revs`), and a *version* is its entry in the index by key (table `keys`).
 //! The *state* records the last Raft entry and revision that the database holds.
@@ -28,8 +28,8 @@ use std::sync::Arc;
 
 use solder_base::types::{Bug, Index, Revision};
 
+use super::damage::Ledger;
 use super::gc::{Collector, GcPlan, GcProgress, GcSlice};
-use super::integrity::Ledger;
 use super::layer::{Layer, LayerRow};
 use super::orphans::OrphanRows;
 use super::state::{self, AppliedState};
@@ -256,7 +256,7 @@ fn write_row(
 }
 
 impl Store {
-    /// Returns whether a flush is due: a layer is sealed, half of the pending limit is used, or
+    /// Returns whether a flush is due: a layer is frozen, half of the pending limit is used, or
     /// there are records to remove or first digests to store. The other half of the limit is for
     /// changes that arrive during the flush.
     pub fn flush_due(&self) -> bool {
@@ -265,7 +265,7 @@ impl Store {
         }
 
         let is_half_full = self.pending.bytes() >= self.options.pending_bytes_max / 2;
-        !self.pending.sealed.is_empty()
+        !self.pending.frozen.is_empty()
             || is_half_full
             || self.has_gc_work()
             || self.ledger.has_unsealed_digests()
@@ -278,10 +278,10 @@ impl Store {
             return None;
         }
 
-        if self.pending.sealed.is_empty() && self.has_pending() {
-            self.seal();
+        if self.pending.frozen.is_empty() && self.has_pending() {
+            self.freeze();
         }
-        let oldest = self.pending.sealed.front();
+        let oldest = self.pending.frozen.front();
         let layer = oldest.filter(|layer| layer.as_of().last().index <= durable).cloned();
 
         let gc = self.plan_gc();

@@ -12,7 +12,7 @@
 //! members     | id |  ->  MemberRow; id 0: ClusterRow
 //!             | 8  |
 //! meta        name  ->  | crc32 | postcard | stamp (see `state`) |
-//! root        see `integrity::seal`
+//! root        see `damage::integrity`
 //! ```
 //!
 //! `revs` has one record per change, with its value. `keys` indexes those changes by key: each row

@@ -8,7 +8,7 @@
 use crc32fast::Hasher;
 use solder_base::types::{Error, KeyRev, Revision};
 
-use super::checked_read::CheckedRead;
+use super::damage::CheckedRead;
 use super::view::View;
 use super::{ReadError, SliceLimits, Store, StoreError, Table, format};
 

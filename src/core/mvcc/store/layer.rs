@@ -1,11 +1,11 @@
 //! The pending layers: in-memory changes that were applied but are not yet flushed to the database.
 //!
 //! ```text
-//!   apply -> active -seal-> sealed .. sealed -flush-> database
+//!   apply -> active -freeze-> frozen .. frozen -flush-> database
 //!            newest                   oldest
 //! ```
 //!
-//! - A *sealed* layer takes no more changes. It carries the store's state after its last Raft
+//! - A *frozen* layer takes no more changes. It carries the store's state after its last Raft
 //!   entry, and the progress of a partly applied command if there is one (see `partial_apply`).
 //! - A deleted row is stored as a marker, which hides that row in older layers.
 //! - Rows of `keys` and `revs` are only ever added. A new row is newer than all rows in older
@@ -96,7 +96,7 @@ pub(super) struct Layer {
     keys: PageEstimate,
     /// The changes to the small tables: all except `keys` and `revs`.
     small_tables: PageEstimate,
-    /// The state after this layer. Set when the layer is sealed.
+    /// The state after this layer. Set when the layer is frozen.
     as_of: Option<AppliedState>,
 }
 
@@ -201,9 +201,9 @@ impl Layer {
         self.small_tables.pages(page_bytes)
     }
 
-    /// The state after this layer. Only sealed layers have one.
+    /// The state after this layer. Only frozen layers have one.
     pub(super) fn as_of(&self) -> &AppliedState {
-        self.as_of.as_ref().expect("the layer is sealed")
+        self.as_of.as_ref().expect("the layer is frozen")
     }
 }
 
@@ -211,38 +211,38 @@ impl Layer {
 pub(super) struct PendingLayers {
     /// The layer that receives new changes.
     pub(super) active: Layer,
-    /// The sealed layers, oldest first. The oldest is flushed next.
-    pub(super) sealed: VecDeque<Arc<Layer>>,
-    sealed_bytes: u64,
+    /// The frozen layers, oldest first. The oldest is flushed next.
+    pub(super) frozen: VecDeque<Arc<Layer>>,
+    frozen_bytes: u64,
 }
 
 impl PendingLayers {
     /// Iterates over all layers, newest first.
     pub(super) fn layers(&self) -> impl Iterator<Item = &Layer> {
-        let sealed = self.sealed.iter().rev().map(Arc::as_ref);
-        iter::once(&self.active).chain(sealed)
+        let frozen = self.frozen.iter().rev().map(Arc::as_ref);
+        iter::once(&self.active).chain(frozen)
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.active.bytes + self.sealed_bytes
+        self.active.bytes + self.frozen_bytes
     }
 
-    /// Seals the active layer. `as_of` is the state after it.
-    pub(super) fn seal(&mut self, as_of: AppliedState) {
+    /// Freezes the active layer. `as_of` is the state after it.
+    pub(super) fn freeze(&mut self, as_of: AppliedState) {
         let mut layer = mem::take(&mut self.active);
         if let Some(partial_apply) = &as_of.partial_apply {
             layer.bytes += partial_apply.weight_bytes();
         }
         layer.as_of = Some(as_of);
 
-        self.sealed_bytes += layer.bytes;
-        self.sealed.push_back(Arc::new(layer));
+        self.frozen_bytes += layer.bytes;
+        self.frozen.push_back(Arc::new(layer));
     }
 
-    /// Drops the oldest sealed layer once it is in the database.
+    /// Drops the oldest frozen layer once it is in the database.
     pub(super) fn drop_oldest(&mut self) -> Arc<Layer> {
-        let layer = self.sealed.pop_front().expect("a flush was of a sealed layer");
-        self.sealed_bytes -= layer.bytes;
+        let layer = self.frozen.pop_front().expect("a flush was of a frozen layer");
+        self.frozen_bytes -= layer.bytes;
         layer
     }
 }

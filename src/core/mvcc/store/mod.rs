@@ -2,13 +2,13 @@
 //! database.
 //!
 //! ```text
-//!   entry -> apply -> active layer -> sealed layers -> flush job -> database
+//!   entry -> apply -> active layer -> frozen layers -> flush job -> database
 //!
 //!   range, history, hash <- view: newest layer first, then the database
 //! ```
 //!
 //! A *layer* holds applied changes that are not in the database yet. New changes go into the
-//! *active* layer. A *sealed* layer takes no more changes, and waits for a *flush* to write it.
+//! *active* layer. A *frozen* layer takes no more changes, and waits for a *flush* to write it.
 //!
 //! Every write creates a revision. Each change to a key is a record, identified by its position in
 //! history: a revision and a sub-revision (`KeyRev`). A record stays readable until it is
@@ -31,8 +31,7 @@
 //! A board that is too far behind to catch up from the Raft log copies the store from another
 //! board. `transfer` implements the sender and `receive` the receiver.
 //!
-//! `integrity` detects damage to the database. A `damaged` store is repaired by such a copy or by a
-//! `recheck`, and `salvage` reads what is left if no other board has the data.
+//! `damage` detects and repairs damage to the database.
 //!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
 //!
@@ -43,9 +42,8 @@ mod apply;
 mod apply_entry;
 mod backend;
 mod caches;
-mod checked_read;
 mod count_cache;
-mod damaged;
+mod damage;
 mod defragment;
 mod delete;
 mod error;
@@ -57,7 +55,6 @@ mod gc;
 mod hash;
 mod history;
 mod hot_keys;
-mod integrity;
 mod layer;
 mod leases;
 mod lmdb;
@@ -69,11 +66,9 @@ mod put;
 mod range;
 mod range_count;
 mod receive;
-mod recheck;
 mod record;
 mod row_cache;
 mod row_changes;
-mod salvage;
 mod slice_reader;
 mod sorted;
 mod state;
@@ -93,7 +88,10 @@ pub use backend::{
     Backend, CopyCheck, Edit, Inspection, Row, RowVisitor, Rows, Snapshot, Table, Transaction,
     TxnBody, Usage,
 };
-pub use damaged::StoreOutline;
+pub use damage::{
+    CHECK_SLICE, CheckSource, CheckTicket, Loss, RecheckError, RecheckJob, RecheckScope, Rechecked,
+    Remains, Salvaged, StoreOutline, WalReader,
+};
 pub use defragment::{DefragmentJob, DefragmentReport, Defragmented};
 pub use error::{ReadError, StoreError};
 pub use export::{ExportCursor, ExportSlice};
@@ -102,14 +100,11 @@ pub use gc::{PinId, TransferId};
 pub use hash::{HashCursor, RevisionHash};
 pub use history::{HistorySlice, KeySet};
 pub use hot_keys::HotKeys;
-pub use integrity::{CHECK_SLICE, CheckSource, CheckTicket};
 pub use lmdb::{Lmdb, LmdbOptions};
 pub use lock::FileLock;
 pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
 pub use receive::{ReceiveMark, ReceiveResult};
-pub use recheck::{RecheckError, RecheckJob, RecheckScope, Rechecked, WalReader};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
-pub use salvage::{Loss, Remains, Salvaged};
 use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, KeyRev, Lineage, Membership, NodeId,
     Revision,
@@ -118,8 +113,8 @@ pub use transfer::{TransferBase, TransferSlice, TransferTail};
 pub use validate::{check, check_compare, check_op, check_range, check_txn};
 
 use self::caches::Caches;
+use self::damage::Ledger;
 use self::gc::{Collector, GcProgress, Pins};
-use self::integrity::Ledger;
 use self::layer::PendingLayers;
 use self::orphans::OrphanRows;
 use self::partial_apply::PartialApply;
@@ -209,14 +204,6 @@ impl Store {
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
         let store = Store::unloaded(backend, options);
         store.ledger.load(&*store.backend)?;
-        store.finish_opening()
-    }
-
-    /// Like `open`, for a suspect database. It checks the disk before it uses or changes any row.
-    pub fn open_checked(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
-        let store = Store::unloaded(backend, options);
-        store.ledger.load(&*store.backend)?;
-        store.check_disk()?;
         store.finish_opening()
     }
 

@@ -23,15 +23,11 @@
 //! A *transfer* is a copy of another board's store, and `receive_mark` is set while one is being
 //! received. Rows beyond the recorded state are then the received data, and must be kept.
 
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
-
 use solder_base::types::KeyRev;
 
-use super::integrity::{Digest, Ledger};
+use super::damage::Ledger;
 use super::{
-    Backend, Inspection, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format,
-    versions,
+    Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions,
 };
 
 /// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their
@@ -152,39 +148,6 @@ fn remove_batch(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Resul
         txn.delete(Table::Revs, &format::rev_key(rev))?;
     }
     Ok(())
-}
-
-/// Returns what the changes after `last_change` add to the digests of `revs` and `keys`.
-pub(super) fn digests(
-    inspection: &dyn Inspection,
-    last_change: KeyRev,
-) -> Result<[(Table, Digest); 2], StoreError> {
-    let mut revs = Digest::default();
-    let mut prefixes = BTreeSet::new();
-    inspection.for_each(Table::Revs, &format::rev_key(last_change.next()), &mut |key, value| {
-        let record = format::decode_record(format::decode_rev(key)?, value)?;
-        prefixes.insert(format::key_prefix(record.key));
-        revs += Digest::of_row(key, value);
-        Ok(())
-    })?;
-
-    let mut keys = Digest::default();
-    for prefix in prefixes {
-        inspection.visit(Table::Keys, &prefix, &mut |key, value| {
-            if !key.starts_with(&prefix) {
-                return Ok(ControlFlow::Break(()));
-            }
-            keys += Digest::of_row(key, value);
-
-            // The key's later rows are older, so they have no orphans if this row existed before.
-            let Some(before) = versions::row_as_of(key, value, last_change)? else {
-                return Ok(ControlFlow::Continue(()));
-            };
-            keys -= Digest::of_row(key, &before);
-            Ok(ControlFlow::Break(()))
-        })?;
-    }
-    Ok([(Table::Revs, revs), (Table::Keys, keys)])
 }
 
 /// A view of the database without the hidden rows.

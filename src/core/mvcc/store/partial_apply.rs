@@ -179,7 +179,7 @@ impl Execution {
     }
 }
 
-/// Decides when to seal a layer and when to pause a command.
+/// Decides when to freeze a layer and when to pause a command.
 #[derive(Clone, Copy)]
 pub(super) struct ApplyLimits {
     pub(super) pending_bytes_max: u64,
@@ -196,10 +196,10 @@ impl ApplyLimits {
         self.changes_per_part = CHANGES_PER_PART.max(op_count.div_ceil(TXN_PARTS_MAX) as u32);
     }
 
-    /// Returns whether to seal the active layer, which closes it for flushing and starts a new one.
+    /// Returns whether to freeze the active layer for a flush, and start a new layer.
     /// A flush writes a layer's changes to the small tables (leases, their keys, and members) in a
     /// single transaction, so they must stay within that transaction's page limit.
-    pub(super) fn should_seal(&self, pending: &PendingLayers) -> bool {
+    pub(super) fn should_freeze(&self, pending: &PendingLayers) -> bool {
         pending.active.small_pages(self.page_bytes.into()) >= self.flush_pages_max.into()
     }
 

@@ -16,7 +16,7 @@
 //! - `gap`: unused. Version 0.5 may have left it with an incomplete copy, and it ends with that copy.
 //!
 //! Each row ends with a *stamp*, one byte that its checksum covers. Versions before 0.4 ignore the
-//! stamp and write none, which shows that they have not updated the digests (`integrity::seal`).
+//! stamp and write none, which shows that they have not updated the digests (`damage::integrity`).
 
 use std::collections::BTreeSet;
 

@@ -1,13 +1,15 @@
-//! Defragments the LMDB file by replacing it with a copy that holds only the pages in use.
+//! Creates the LMDB file, and defragments it. Both write `data.mdb.copy` and then rename it.
 //!
 //! ```text
+//!   install new rows --> data.mdb.copy, synced; set a damaged file aside; rename; open
 //!   make    data.mdb --pages in use--> data.mdb.copy, synced and checked; nothing
 //!           else writes meanwhile
 //!   adopt   check that the copy is current; close; rename; sync the directory; open
 //! ```
 //!
 //! A crash before the rename leaves the old file, and the next start deletes the copy. A crash
-//! after the rename leaves the new file.
+//! after the rename leaves the new file. `data.mdb` is never a part of a new file, so a file that
+//! is empty or lacks a table is damaged.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -16,14 +18,16 @@ use std::path::{Path, PathBuf};
 use heed::CompactionOption;
 use rustix::fs::OFlags;
 use solder_base::system::{if_exists, rename_durably};
+use solder_base::types::crash_point;
 
-use super::header::HEADER_PAGES;
-use super::inspection::CopyInspection;
 use super::{
-    Backend as _, CopyCheck, Lmdb, OpenEnv, StoreError, Usage, data_path, db_error, io_error,
+    Backend as _, CopyCheck, Lmdb, OpenEnv, StoreError, TxnBody, Usage, data_path, db_error, env,
+    io_error,
 };
+use crate::store::damage::pages::{CopyInspection, HEADER_PAGES};
+use crate::store::damage::set_aside;
 
-pub(super) fn copy_path(dir: &Path) -> PathBuf {
+fn copy_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb.copy")
 }
 
@@ -32,6 +36,24 @@ pub(super) fn remove(dir: &Path) -> Result<(), StoreError> {
     let path = copy_path(dir);
     if_exists(fs::remove_file(&path))
         .map_err(|error| io_error(&path, "cannot be removed", error))?;
+    Ok(())
+}
+
+/// Installs and opens a new database with the rows that `fill` writes.
+pub(super) fn install(lmdb: &Lmdb, fill: &mut TxnBody<'_>) -> Result<(), StoreError> {
+    let dir = &lmdb.dir;
+    let mut exclusive = lmdb.lock_exclusive();
+    *exclusive = None;
+
+    remove(dir)?;
+    env::create(&copy_path(dir), dir, fill)?;
+    crash_point("database created");
+    set_aside::keep(dir).map_err(|error| db_error(dir, error.into()))?;
+    crash_point("database set aside");
+    rename_durably(&copy_path(dir), &data_path(dir))
+        .map_err(|error| db_error(dir, error.into()))?;
+
+    *exclusive = Some(OpenEnv::new(dir, &lmdb.options)?);
     Ok(())
 }
 
@@ -71,7 +93,7 @@ fn create(path: &Path) -> Result<File, StoreError> {
 
 fn write(lmdb: &Lmdb, file: &mut File, path: &Path) -> Result<(), StoreError> {
     // LMDB reads one snapshot during the whole copy. The guard keeps its pages from being reused.
-    let guard = lmdb.txn_gate.read();
+    let guard = lmdb.txn_lock.read();
     let copied = lmdb.lock_shared()?.env.copy_to_file(file, CompactionOption::Enabled);
     drop(guard);
     copied.map_err(|error| db_error(&lmdb.dir, error))?;

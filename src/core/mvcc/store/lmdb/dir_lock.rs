@@ -24,7 +24,7 @@ pub(super) fn take_lock(dir: &Path) -> Result<FileLock, StoreError> {
 
 /// Takes the lock for a read-only open. Returns `None` if the file system is read-only and has no
 /// lock file.
-pub(super) fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
+pub(in crate::store) fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
     let path = dir.join(LOCK);
     match File::open(&path) {
         Ok(file) => lock_file(dir, file).map(Some),

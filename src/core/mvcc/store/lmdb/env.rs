@@ -1,7 +1,7 @@
 //! Opens an LMDB *environment*: a database file, its memory map, and the store's tables in it.
 //!
 //! LMDB's own locking is disabled. The caller must hold the directory's lock (`dir_lock`), and
-//! coordinate its transactions (`txn_gate`).
+//! coordinate its transactions (`txn_lock`).
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,11 +12,9 @@ use heed::types::Bytes;
 use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, RoTxn, WithoutTls};
 
 use super::error::{db_error, disk_full, io_error, is_eio};
-use super::header::Header;
-use super::page_file::PageFile;
-use super::page_usage::PageUsage;
 use super::txn::WriteTxn;
 use super::{LmdbOptions, NOT_POISONED};
+use crate::store::damage::pages::{Header, PageFile, PageUsage};
 use crate::store::{StoreError, Table, TxnBody};
 
 /// A new database fits into this size, with its members and users.
@@ -30,15 +28,15 @@ const MAP_UNIT_BYTES: u32 = 64 << 10;
 pub(super) type Tables = [Database<'static, Bytes, Bytes>; Table::COUNT];
 
 /// An open LMDB environment with its tables.
-pub(super) struct OpenEnv {
+pub(in crate::store) struct OpenEnv {
     pub(super) env: Env<WithoutTls>,
     pub(super) tables: Tables,
     pub(super) page_bytes: u32,
-    pub(super) path: PathBuf,
+    pub(in crate::store) path: PathBuf,
     /// The header of the last commit. It reveals a file that has reverted to an older header.
     header: Mutex<Header>,
     /// Describes the commit that was inspected last.
-    pub(super) page_usage: Mutex<Arc<PageUsage>>,
+    pub(in crate::store) page_usage: Mutex<Arc<PageUsage>>,
     /// A handle to `data.mdb`, for reserving disk space ahead of writes.
     pub(super) data: File,
     /// The file offset up to which space is reserved. It is 0 until the first reservation, and
@@ -79,11 +77,11 @@ impl OpenEnv {
         })
     }
 
-    pub(super) fn file(&self) -> PageFile<'_> {
+    pub(in crate::store) fn file(&self) -> PageFile<'_> {
         PageFile::new(&self.path, &self.data)
     }
 
-    pub(super) fn header(&self) -> Header {
+    pub(in crate::store) fn header(&self) -> Header {
         *self.header.lock().expect(NOT_POISONED)
     }
 
@@ -100,7 +98,7 @@ impl OpenEnv {
     }
 }
 
-pub(super) fn data_path(dir: &Path) -> PathBuf {
+pub(in crate::store) fn data_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb")
 }
 
@@ -131,7 +129,7 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
     env.map_size(map_size(map_bytes, MAP_UNIT_BYTES)?);
     env.max_dbs(Table::ALL.len() as u32);
 
-    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnGate` does what NO_LOCK leaves
+    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnLock` does what NO_LOCK leaves
     // to the caller. That is not needed while the tables are opened, or created: then only this
     // thread uses the environment.
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };

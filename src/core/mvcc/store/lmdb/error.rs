@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use crate::store::StoreError;
 
-pub(super) fn io_error(path: &Path, what: &str, error: io::Error) -> StoreError {
+pub(in crate::store) fn io_error(path: &Path, what: &str, error: io::Error) -> StoreError {
     StoreError::Io { what: format!("{} {what}", path.display()), error }
 }
 
@@ -36,7 +36,7 @@ pub(super) fn is_eio(error: &io::Error) -> bool {
 }
 
 /// Converts an LMDB error into a `StoreError` that tells the operator what to do.
-pub(super) fn db_error(path: &Path, error: heed::Error) -> StoreError {
+pub(in crate::store) fn db_error(path: &Path, error: heed::Error) -> StoreError {
     let dir = path.display();
     match error {
         heed::Error::Mdb(MdbError::MapFull) => map_full(path),

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   DIR/data.mdb           LMDB's pages
-//!   DIR/data.mdb.copy      a file that will replace it (`copy`, `replace`); removed if found
-//!   DIR/data.mdb.damaged   the file that a repair has set aside (`replace`)
-//!   DIR/salvaged/          the replacement of a damaged file (`replace`); removed if found
+//!   DIR/data.mdb.copy      a file that will replace it (`copy`); removed if found
+//!   DIR/data.mdb.damaged   the file that a repair has set aside (`damage::set_aside`)
+//!   DIR/salvaged/          the replacement of a damaged file; removed if found
 //!   DIR/temporary          a temporary file, until it is unlinked right after its creation
 //!   DIR/LOCK               held (flock) while the store is open
 //! ```
@@ -18,7 +18,7 @@
 //! - Read transactions are not tied to threads (NOTLS), so any thread can open one.
 //! - Disk blocks are preallocated (`headroom_bytes`), so that a full disk is detected before a
 //!   commit. During a commit, LMDB would see a short write and report it as EIO.
-//! - LMDB's own locking is disabled (see `txn_gate`). The first 0.1.0 used it and left
+//! - LMDB's own locking is disabled (see `txn_lock`). The first 0.1.0 used it and left
 //!   DIR/lock.mdb, which is deleted.
 //! - On btrfs, copy-on-write is disabled for the file. Otherwise even deletes would fail on a full
 //!   disk.
@@ -27,19 +27,11 @@
 #![allow(unsafe_code)]
 
 mod copy;
-mod damaged_file;
 mod dir_lock;
 mod env;
 mod error;
-mod header;
-mod inspection;
-mod page;
-mod page_file;
-mod page_usage;
-mod replace;
-mod tree_reader;
 mod txn;
-mod txn_gate;
+mod txn_lock;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -55,13 +47,16 @@ use rustix::io::Errno;
 use solder_base::system::{disable_copy_on_write, is_copy_on_write, restrict_to_owner};
 use solder_base::types::limits;
 
-pub(super) use self::damaged_file::{DamagedFile, Location, RootPage};
-use self::dir_lock::{find_lock, take_lock};
-use self::env::{OpenEnv, Tables, data_path, map_size};
-use self::error::{db_error, disk_full, io_error, is_eio, is_map_full, map_full};
-use self::inspection::LiveInspection;
+pub(super) use self::dir_lock::find_lock;
+use self::dir_lock::take_lock;
+pub(super) use self::env::data_path;
+use self::env::{OpenEnv, Tables, map_size};
+pub(super) use self::error::{db_error, io_error};
+use self::error::{disk_full, is_eio, is_map_full, map_full};
 use self::txn::{ReadTxn, TxnError, WriteTxn};
-use self::txn_gate::TxnGate;
+pub(super) use self::txn_lock::{ReadGuard, TxnLock};
+use super::damage::pages::LiveInspection;
+use super::damage::set_aside;
 use super::{
     Backend, CheckSource, CopyCheck, FileLock, Inspection, Snapshot, StoreError, Table, TxnBody,
     Usage,
@@ -92,16 +87,16 @@ impl Default for LmdbOptions {
 const MAP_BYTES_MAX: u64 = if usize::BITS == 32 { 1 << 30 } else { 1 << 46 };
 
 /// No row is longer than the largest command, with a record's other fields.
-const VALUE_BYTES_MAX: usize = limits::LARGE_COMMAND_BYTES_MAX + 4096;
+pub(super) const VALUE_BYTES_MAX: usize = limits::LARGE_COMMAND_BYTES_MAX + 4096;
 
-const NOT_POISONED: &str = "the lock is not poisoned";
+pub(super) const NOT_POISONED: &str = "the lock is not poisoned";
 
 /// An LMDB database in a directory, which stays locked until this is dropped.
 pub struct Lmdb {
     /// Read-locked while a transaction is open. Write-locked to resize the map or replace the file.
     /// `None`: the file is damaged, or reopening it has failed.
     open: RwLock<Option<OpenEnv>>,
-    txn_gate: TxnGate,
+    pub(super) txn_lock: TxnLock,
     options: LmdbOptions,
     is_read_only: bool,
     /// The last write has failed because the map has its maximum size.
@@ -113,7 +108,7 @@ pub struct Lmdb {
 }
 
 /// A read guard that keeps the environment from being resized or closed.
-struct EnvGuard<'a>(RwLockReadGuard<'a, Option<OpenEnv>>);
+pub(super) struct EnvGuard<'a>(RwLockReadGuard<'a, Option<OpenEnv>>);
 
 impl Deref for EnvGuard<'_> {
     type Target = OpenEnv;
@@ -134,7 +129,7 @@ impl Lmdb {
         } else if lmdb.has_set_aside() {
             return Err(StoreError::corrupt(format!("{} is missing", path.display())));
         } else {
-            replace::install(&lmdb, &mut |_| Ok(()))?;
+            copy::install(&lmdb, &mut |_| Ok(()))?;
         }
         Ok(lmdb)
     }
@@ -150,7 +145,7 @@ impl Lmdb {
         let lock = take_lock(dir)?;
 
         copy::remove(dir)?;
-        replace::remove_salvaged(dir)?;
+        set_aside::remove_salvaged(dir)?;
         // The first 0.1.0 (commit 952b495) left this file behind. Failing to delete it is harmless.
         let _ = fs::remove_file(dir.join("lock.mdb"));
 
@@ -189,7 +184,7 @@ impl Lmdb {
     ) -> Self {
         Lmdb {
             open: RwLock::new(open),
-            txn_gate: TxnGate::default(),
+            txn_lock: TxnLock::default(),
             options,
             is_read_only,
             has_overflowed: AtomicBool::new(false),
@@ -198,7 +193,15 @@ impl Lmdb {
         }
     }
 
-    fn lock_shared(&self) -> Result<EnvGuard<'_>, StoreError> {
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub(super) fn options(&self) -> &LmdbOptions {
+        &self.options
+    }
+
+    pub(super) fn lock_shared(&self) -> Result<EnvGuard<'_>, StoreError> {
         let open = self.open.read().expect(NOT_POISONED);
         if open.is_none() {
             let error = io::Error::other("the database is closed");
@@ -209,7 +212,7 @@ impl Lmdb {
 
     fn read_txn(&self) -> Result<ReadTxn<'_>, StoreError> {
         let open = self.lock_shared()?;
-        let guard = self.txn_gate.read();
+        let guard = self.txn_lock.read();
         let oldest = open.header().commit;
         let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
 
@@ -236,7 +239,7 @@ impl Lmdb {
             Err(error) => return Err(error.into()),
         }
 
-        let _guard = self.txn_gate.write();
+        let _guard = self.txn_lock.write();
         open.header().check_unchanged(&open.file())?;
         let txn = open.env.write_txn().map_err(|error| db_error(&self.dir, error))?;
         let mut writing =
@@ -335,6 +338,11 @@ impl Lmdb {
             return Ok(());
         }
         self.reopen()
+    }
+
+    /// Unmaps the file. Reads and writes fail until it is opened again.
+    pub(super) fn close(&self) {
+        *self.lock_exclusive() = None;
     }
 
     pub(super) fn reopen(&self) -> Result<(), StoreError> {
@@ -442,7 +450,7 @@ impl Backend for Lmdb {
     }
 
     fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError> {
-        replace::install(self, fill)
+        copy::install(self, fill)
     }
 
     fn as_lmdb(&self) -> Option<&Lmdb> {
@@ -450,15 +458,15 @@ impl Backend for Lmdb {
     }
 
     fn has_set_aside(&self) -> bool {
-        replace::set_aside_path(&self.dir).exists()
+        set_aside::path(&self.dir).exists()
     }
 
     fn discard_set_aside(&self) -> Result<(), StoreError> {
-        replace::discard_set_aside(&self.dir).map_err(|error| db_error(&self.dir, error.into()))
+        set_aside::discard(&self.dir).map_err(|error| db_error(&self.dir, error.into()))
     }
 
     fn erase(&self) -> Result<(), StoreError> {
-        *self.lock_exclusive() = None;
-        replace::erase(&self.dir).map_err(|error| db_error(&self.dir, error.into()))
+        self.close();
+        set_aside::erase(&self.dir).map_err(|error| db_error(&self.dir, error.into()))
     }
 }

@@ -15,7 +15,7 @@ use std::{iter, mem};
 use heed::{MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
 
 use super::error::{db_error, is_map_full};
-use super::txn_gate::ReadGuard;
+use super::txn_lock::ReadGuard;
 use super::{EnvGuard, Tables, VALUE_BYTES_MAX};
 use crate::store::{Edit, Row, RowVisitor, Rows, Snapshot, StoreError, Table, Transaction};
 

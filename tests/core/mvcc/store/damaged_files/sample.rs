@@ -120,7 +120,7 @@ impl Damage {
 }
 
 /// Walks an intact little-endian file breadth first, without the code under test. The layout is
-/// drawn in `src/core/mvcc/store/lmdb/page.rs`.
+/// drawn in `src/core/mvcc/store/damage/pages/page.rs`.
 fn pages_in_use(file: &[u8], page_bytes: usize) -> Vec<usize> {
     const HEADER: usize = WORD + 8;
     const TREE: usize = 8 + 5 * WORD;
