@@ -36,7 +36,8 @@
 //!
 //! Version 0.2 has no fields after `flags`, and version 0.1 may also stop after `incarnation` or
 //! `has_leader`. Their greetings are decoded so that they can be refused with a reason (see
-//! `version`). Newer versions may add fields before the CRC.
+//! `version`). Newer versions may add fields before the CRC, but a new call between members is a
+//! topic (`board_calls` in `solder_cluster`).
 //!
 //! In this example, member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection
 //! to member 2, accepting frames of 4 MiB. It knows member 2 with incarnation 7, second start, term
