@@ -11,9 +11,6 @@
 //!
 //! A slot without a readable header is a spare, unless `damage::lost_segments` finds that it held a
 //! segment of the chain.
-//!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
-//! holds two copies of its header, then numbered *batches* of records.
 
 use solder_base::types::Index;
 

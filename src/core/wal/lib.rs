@@ -4,6 +4,8 @@
 //! The WAL is stored in a few files, called *slots*, each of which is reused for one *segment*
 //! after another. The *hard state* is Raft's term and vote, and a *commit mark* is a record of the
 //! commit index. A write is *torn* if it was interrupted, so that only parts of it are on disk.
+//! The *chain* is the consecutive segments that make up the WAL, and the other slots are *spares*.
+//! `Bug` switches turn on deliberate faults, which show that the tests detect them.
 //!
 //! ```text
 //!   records --write--> batch, whole blocks --sync--> durable --release--> reused

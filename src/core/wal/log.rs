@@ -12,11 +12,6 @@
 //! - `Full` means that there was no space, and that nothing was written.
 //!
 //! Opening and reading the WAL is in `recovery`. The last `impl` block only deals with damage.
-//!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
-//! holds two copies of its header, then numbered *batches* of records. A *spare* is a slot that is
-//! ready for the next segment. A *commit mark* is a record of the commit index. `Bug` switches turn
-//! on deliberate faults, which show that the tests detect them.
 
 use std::mem;
 

@@ -3,11 +3,6 @@
 //!
 //! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards
 //! an incomplete last batch. After any other damage, all files are replaced (see `damage`).
-//!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
-//! holds two copies of its header, then numbered *batches* of records. The *chain* is the
-//! consecutive segments that make up the WAL, and the other slots are *spares*. A *torn tail* is a
-//! last batch whose write was interrupted. A *commit mark* is a record of the commit index.
 
 use std::fmt;
 

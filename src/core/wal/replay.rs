@@ -3,10 +3,6 @@
 //!
 //! Entries that the store already has are dropped, so memory use depends on the unapplied entries,
 //! not on the WAL size.
-//!
-//! The *hard state* is Raft's term and vote. A *commit mark* is a record of the commit index.
-//! `Record::LogStart` discards the log so far and restarts it after a given entry. `Bug` switches
-//! turn on deliberate faults, which show that the tests detect them.
 
 use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index};
 

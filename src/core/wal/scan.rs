@@ -14,11 +14,6 @@
 //! the previous batch was durable.
 //!
 //! This module only reads. Interpreting the records is left to `replay`.
-//!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
-//! holds two copies of its header, then numbered *batches* of records. A batch is *torn* if its
-//! write was interrupted. A *commit mark* is a record of the commit index. `Bug` switches turn on
-//! deliberate faults, which show that the tests detect them.
 
 use solder_base::types::{Bug, Bugs};
 

@@ -6,11 +6,6 @@
 //! at any time.
 //!
 //! Memory use is bounded by the largest batch.
-//!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
-//! holds two copies of its header, then numbered *batches* of records. The *chain* is the
-//! consecutive segments that make up the WAL. A *torn* batch is one whose write was interrupted. A
-//! *commit mark* is a record of the commit index.
 
 mod text;
 
