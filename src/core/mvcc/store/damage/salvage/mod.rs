@@ -35,7 +35,7 @@ pub struct Remains {
 
 /// How far a table can be trusted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trust {
+enum Reliability {
     /// It matches its digest.
     Verified,
     /// It has no digest, and shows no damage.
@@ -109,7 +109,7 @@ impl Remains {
         }
 
         let mut losses = Vec::new();
-        if self.small_table(Table::Leases).1 == Trust::Damaged {
+        if self.small_table(Table::Leases).1 == Reliability::Damaged {
             losses.push(Loss::Leases);
         }
         if let (outline, true) = self.outline() {
@@ -130,13 +130,13 @@ impl Remains {
 
     /// Returns the outline, and whether its member rows may be wrong or incomplete.
     pub fn outline(&self) -> (StoreOutline, bool) {
-        let (rows, trust) = self.small_table(Table::Members);
+        let (rows, reliability) = self.small_table(Table::Members);
         let mut members = BTreeMap::new();
         for (key, row) in rows {
             members.extend(format::decode_member_key(&key).map(|id| (id, row.into())));
         }
 
-        let is_damaged = trust == Trust::Damaged
+        let is_damaged = reliability == Reliability::Damaged
             || members.get(&USERS_ROW).is_some_and(|row: &Bytes| users_age(row).is_none());
         if is_damaged {
             self.search_members(&mut members);
@@ -169,21 +169,21 @@ impl Remains {
         });
     }
 
-    fn small_table(&self, table: Table) -> (SmallTable, Trust) {
+    fn small_table(&self, table: Table) -> (SmallTable, Reliability) {
         let expected = self.seal.digests[table as usize];
         if table == Table::Members && expected == Some(digest_of(&self.spare_members)) {
-            return (self.spare_members.clone(), Trust::Verified);
+            return (self.spare_members.clone(), Reliability::Verified);
         }
 
         let (rows, seems_whole) = read_rows(&self.file, &self.root, table);
-        let trust = self.trust(table, digest_of(&rows), seems_whole);
+        let reliability = self.reliability(table, digest_of(&rows), seems_whole);
         if table == Table::Leases
-            && trust == Trust::Damaged
+            && reliability == Reliability::Damaged
             && let Some(corrected) = self.correct_leases()
         {
-            return (corrected, Trust::Verified);
+            return (corrected, Reliability::Verified);
         }
-        (rows, trust)
+        (rows, reliability)
     }
 
     /// The leases have no second copy, but their digest can confirm the correction of one bit.
@@ -195,11 +195,11 @@ impl Remains {
         })
     }
 
-    fn trust(&self, table: Table, found: Digest, seems_whole: bool) -> Trust {
+    fn reliability(&self, table: Table, found: Digest, seems_whole: bool) -> Reliability {
         match self.seal.digests[table as usize] {
-            Some(expected) if expected == found => Trust::Verified,
-            None if seems_whole => Trust::Plausible,
-            _ => Trust::Damaged,
+            Some(expected) if expected == found => Reliability::Verified,
+            None if seems_whole => Reliability::Plausible,
+            _ => Reliability::Damaged,
         }
     }
 }

@@ -13,7 +13,7 @@ use solder_base::types::{
 };
 
 use super::records::Choice;
-use super::{Loss, Remains, Trust, users_loss};
+use super::{Loss, Reliability, Remains, users_loss};
 use crate::store::{
     Backend, Lease, Options, ReadError, ReceiveResult, RecordRef, RevRecord, Store, StoreError,
     Table, TransferBase, TransferSlice, TransferTail, format, state,
@@ -207,8 +207,8 @@ impl Salvaged {
         remains: &Remains,
         used: BTreeSet<LeaseId>,
     ) -> Result<Vec<(LeaseId, Lease)>, StoreError> {
-        let (rows, trust) = remains.small_table(Table::Leases);
-        if trust == Trust::Damaged {
+        let (rows, reliability) = remains.small_table(Table::Leases);
+        if reliability == Reliability::Damaged {
             self.losses.push(Loss::Leases);
         }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, KeyRev, limits};
 
-use super::{Loss, Remains, Trust};
+use super::{Loss, Reliability, Remains};
 use crate::store::damage::integrity::Digest;
 use crate::store::damage::pages::Location;
 use crate::store::versions::{self, Versions};
@@ -39,27 +39,27 @@ impl Remains {
     /// Chooses among the records up to the database's revision.
     pub(super) fn choose_records(&self, losses: &mut Vec<Loss>) -> BTreeMap<KeyRev, Choice> {
         let (mut records, revs) = self.read_revs();
-        if revs == Trust::Verified {
+        if revs == Reliability::Verified {
             return self.keep_all(&records);
         }
-        if revs == Trust::Damaged {
+        if revs == Reliability::Damaged {
             records = self.search_records().into_iter().chain(records).collect();
         }
 
         let (mut index, keys) = self.read_index();
-        if revs == Trust::Plausible && keys == Trust::Damaged {
+        if revs == Reliability::Plausible && keys == Reliability::Damaged {
             return self.keep_all(&records);
         }
 
         let mut chosen = BTreeMap::new();
-        if keys != Trust::Verified {
+        if keys != Reliability::Verified {
             let recorded = self.newest_records(&records);
-            if revs == Trust::Plausible && recorded == index {
+            if revs == Reliability::Plausible && recorded == index {
                 return self.keep_all(&records);
             }
             chosen = self.reconcile(&mut index, recorded, &records);
         }
-        if keys == Trust::Damaged {
+        if keys == Reliability::Damaged {
             losses.push(Loss::UnknownKeys);
         }
         losses.push(Loss::History);
@@ -118,7 +118,7 @@ impl Remains {
         KeyRev::end_of(self.as_of.state.revision)
     }
 
-    fn read_revs(&self) -> (Locations, Trust) {
+    fn read_revs(&self) -> (Locations, Reliability) {
         let mut records = Locations::new();
         let mut digest = Digest::default();
         let seems_whole = self.file.walk(&self.root, Table::Revs, &mut |key, value, location| {
@@ -130,10 +130,10 @@ impl Remains {
             }
             Ok(())
         });
-        (records, self.trust(Table::Revs, digest, seems_whole))
+        (records, self.reliability(Table::Revs, digest, seems_whole))
     }
 
-    fn read_index(&self) -> (Newest, Trust) {
+    fn read_index(&self) -> (Newest, Reliability) {
         let mut index = Newest::new();
         let mut digest = Digest::default();
         let seems_whole = self.file.walk(&self.root, Table::Keys, &mut |key, value, _| {
@@ -153,7 +153,7 @@ impl Remains {
         index.retain(|key, found| {
             found.rev.main.0 > 1 && (1..=limits::KEY_BYTES_MAX).contains(&key.len())
         });
-        (index, self.trust(Table::Keys, digest, seems_whole))
+        (index, self.reliability(Table::Keys, digest, seems_whole))
     }
 
     pub(super) fn search_records(&self) -> Locations {
