@@ -3,7 +3,7 @@
 //! A shell comment precedes each command after which an output can be on more often.
 
 use solder_base::order::move_to_front;
-use solder_device_logic::{Automation, DeviceName, Gate, KeyPart, Limit, Rule};
+use solder_device_logic::{Automation, DeviceName, KeyPart, Limit, Rule, RuleCondition};
 
 use super::stored_keys::{StoredKey, StoredKeys};
 use crate::suggestions::quote;
@@ -56,8 +56,9 @@ fn remove_rule(key: &StoredKey, stored: &StoredKeys) -> Vec<String> {
 /// Drops the conditions on `removed` from a wire, a threshold or a schedule.
 fn shorten_automation(removed: &DeviceName, key: &StoredKey) -> Vec<String> {
     let Ok(mut automation) = Automation::parse(&key.part, &key.value) else { return Vec::new() };
-    let dropped = automation.gates.extract_if(.., |gate| gate.reads(removed));
-    let mut lines: Vec<String> = dropped.map(|gate| widening_comment(key, &gate)).collect();
+    let dropped = automation.conditions.extract_if(.., |condition| condition.reads(removed));
+    let mut lines: Vec<String> =
+        dropped.map(|condition| widening_comment(key, &condition)).collect();
 
     // `gpio wire` would reset the rule's other options, and resume a paused rule.
     lines.push(format!("solder put {} {}", quote(key.key()), quote(&automation)));
@@ -69,14 +70,14 @@ fn shorten_limit(removed: &DeviceName, key: &StoredKey) -> Vec<String> {
     let Ok(limit) = Limit::parse(&key.value) else { return Vec::new() };
 
     let mut lines = Vec::new();
-    for gate in limit.gates.iter().filter(|gate| gate.reads(removed)) {
-        lines.push(widening_comment(key, gate));
-        lines.push(format!("{} --while {}", removal(key), quote(gate)));
+    for condition in limit.conditions.iter().filter(|condition| condition.reads(removed)) {
+        lines.push(widening_comment(key, condition));
+        lines.push(format!("{} --while {}", removal(key), quote(condition)));
     }
     lines
 }
 
-fn widening_comment(key: &StoredKey, dropped: &Gate) -> String {
+fn widening_comment(key: &StoredKey, dropped: &RuleCondition) -> String {
     comment(&format!("{} can then be on without the condition {dropped}", key.output))
 }
 

@@ -10,7 +10,7 @@
 //! | `schedule` | `06:00 to 07:30 on mon-fri; sunset-30m to 23:00` | rule |
 //!
 //! `paused` comes before all of these. `while` comes last, because a device's name may contain
-//! spaces. Each [`Gate`] follows its own `while`.
+//! spaces. Each [`RuleCondition`] follows its own `while`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::order::move_to_back;
 
-use super::gate::{parse_gates, parse_level_test, split_at_while, write_windows};
+use super::condition::{parse_conditions, parse_level_test, split_at_while, write_windows};
 use super::{
-    AutomationError, Bound, Comparison, DeviceName, Gate, GateTimer, IfUnknown, KeyPart, Rule,
-    RuleOptions, Shared, Test, Threshold, Trigger, Window, Wire,
+    AutomationError, Bound, Comparison, ConditionTimer, DeviceName, IfUnknown, KeyPart, Rule,
+    RuleCondition, RuleOptions, Shared, Test, Threshold, Trigger, Window, Wire,
 };
 
 /// Limits the work of finding the next change.
@@ -32,7 +32,7 @@ pub(super) const WINDOWS_MAX: usize = 24;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Automation {
     pub form: Form,
-    pub gates: Vec<Gate>,
+    pub conditions: Vec<RuleCondition>,
     pub is_paused: bool,
 }
 
@@ -69,11 +69,11 @@ impl Automation {
         let text = input::unquote(raw);
         // A named rule may start with its first `while`.
         let padded = if part.rule_name().is_some() { format!(" {text}") } else { text.to_owned() };
-        let (rule_text, gates) = match split_at_while(&padded) {
-            Some((rule_text, conditions)) if part.rule_name().is_some() => {
-                (rule_text.trim_start(), parse_gates(conditions)?)
+        let (rule_text, conditions) = match split_at_while(&padded) {
+            Some((rule_text, rest)) if part.rule_name().is_some() => {
+                (rule_text.trim_start(), parse_conditions(rest)?)
             }
-            Some((rule_text, conditions)) => (rule_text, parse_conditions(conditions)?),
+            Some((rule_text, rest)) => (rule_text, parse_older_conditions(rest)?),
             None => (text, Vec::new()),
         };
 
@@ -89,14 +89,14 @@ impl Automation {
             Form::Schedule(windows) if windows.len() > WINDOWS_MAX => {
                 Err(AutomationError::TooManyWindows)
             }
-            Form::Named(_) if gates.is_empty() => Err(AutomationError::EmptyRule),
-            form => Ok(Automation { form, gates, is_paused }),
+            Form::Named(_) if conditions.is_empty() => Err(AutomationError::EmptyRule),
+            form => Ok(Automation { form, conditions, is_paused }),
         }
     }
 
     /// The devices that the automation in this key reads.
     pub fn inputs<'a>(&'a self, part: &'a KeyPart) -> impl Iterator<Item = &'a DeviceName> {
-        part.input().into_iter().chain(self.gates.iter().flat_map(Gate::devices))
+        part.input().into_iter().chain(self.conditions.iter().flat_map(RuleCondition::devices))
     }
 
     /// Tells whether it sends a command for each press, instead of wanting a level.
@@ -115,11 +115,11 @@ impl Automation {
             Form::Wire(wire) => wire_rule(wire, part.input()?)?,
             Form::Threshold(threshold) => threshold_rule(threshold, part.input()?),
             Form::Schedule(windows) => {
-                Rule { gates: vec![Test::Windows(windows.clone()).into()], ..Rule::default() }
+                Rule { conditions: vec![Test::Windows(windows.clone()).into()], ..Rule::default() }
             }
         };
-        rule.gates.reserve_exact(self.gates.len());
-        rule.gates.extend_from_slice(&self.gates);
+        rule.conditions.reserve_exact(self.conditions.len());
+        rule.conditions.extend_from_slice(&self.conditions);
         Some(rule)
     }
 }
@@ -128,7 +128,7 @@ fn wire_rule(wire: &Wire, input: &DeviceName) -> Option<Rule> {
     let (timer, default) = match wire.trigger {
         Trigger::Follow => (None, IfUnknown::Hold),
         Trigger::Hold(time) => {
-            ((!time.is_zero()).then_some(GateTimer::Within(time)), IfUnknown::Off)
+            ((!time.is_zero()).then_some(ConditionTimer::Within(time)), IfUnknown::Off)
         }
         Trigger::Toggle | Trigger::Set(_) => return None,
     };
@@ -136,7 +136,7 @@ fn wire_rule(wire: &Wire, input: &DeviceName) -> Option<Rule> {
     let test = Test::Level { device: input.clone(), is_on: !wire.inverts };
     let options =
         RuleOptions { if_unknown: wire.if_unknown.unwrap_or(default), ..RuleOptions::default() };
-    Some(Rule { options, gates: vec![Gate { test, timer }], ..Rule::default() })
+    Some(Rule { options, conditions: vec![RuleCondition { test, timer }], ..Rule::default() })
 }
 
 fn threshold_rule(threshold: &Threshold, sensor: &DeviceName) -> Rule {
@@ -148,7 +148,7 @@ fn threshold_rule(threshold: &Threshold, sensor: &DeviceName) -> Rule {
     };
     Rule {
         options: RuleOptions { if_unknown: threshold.if_unknown, ..RuleOptions::default() },
-        gates: vec![Test::Value(Box::new(comparison)).into()],
+        conditions: vec![Test::Value(Box::new(comparison)).into()],
         min_on: threshold.min_on,
         min_off: threshold.min_off,
     }
@@ -163,20 +163,23 @@ impl fmt::Display for Automation {
         match &self.form {
             Form::Named(options) => {
                 options.fmt(f)?;
-                return self.gates.iter().try_for_each(|gate| write!(f, " while {gate}"));
+                return self
+                    .conditions
+                    .iter()
+                    .try_for_each(|condition| write!(f, " while {condition}"));
             }
             Form::Wire(wire) => wire.fmt(f)?,
             Form::Threshold(threshold) => threshold.fmt(f)?,
             Form::Schedule(windows) => write_windows(f, windows)?,
         }
 
-        write_conditions(f, &self.gates)
+        write_conditions(f, &self.conditions)
     }
 }
 
-/// Parses the text after a rule's first `while`.
-fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
-    parse_gates(text).or_else(|error| {
+/// Parses the text after the first `while` in an older form of rule.
+fn parse_older_conditions(text: &str) -> Result<Vec<RuleCondition>, AutomationError> {
+    parse_conditions(text).or_else(|error| {
         // Version 0.2 has only one condition, so it allows the word "while" in the device's name.
         let is_v0_2_form = text.ends_with(" on") || text.ends_with(" off");
         match parse_level_test(text) {
@@ -188,15 +191,15 @@ fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
 
 /// Writes conditions in their released spelling, so that repeating a command leaves a stored rule
 /// unchanged. Windows come last, and a single comparison never ends in a level.
-fn write_conditions(f: &mut fmt::Formatter<'_>, gates: &[Gate]) -> fmt::Result {
-    let mut ordered: Vec<&Gate> = gates.iter().collect();
-    move_to_back(&mut ordered, |gate| gate.windows().is_some());
-    for gate in ordered {
-        write!(f, " while {gate}")?;
+fn write_conditions(f: &mut fmt::Formatter<'_>, conditions: &[RuleCondition]) -> fmt::Result {
+    let mut ordered: Vec<&RuleCondition> = conditions.iter().collect();
+    move_to_back(&mut ordered, |condition| condition.windows().is_some());
+    for condition in ordered {
+        write!(f, " while {condition}")?;
     }
 
     // `0` and `1` are levels, but `0.0` and `1.0` are not.
-    if let [Gate { test: Test::Value(comparison), timer: None }] = gates
+    if let [RuleCondition { test: Test::Value(comparison), timer: None }] = conditions
         && let Some((_, 0.0 | 1.0)) = comparison.fixed_bounds()
     {
         f.write_str(".0")?;

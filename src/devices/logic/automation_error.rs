@@ -3,7 +3,7 @@
 use solder_base::input::DurationError;
 
 use super::automation::WINDOWS_MAX;
-use super::gate::GATES_MAX;
+use super::condition::CONDITIONS_MAX;
 use super::rule::NAME_CHARS_MAX;
 use super::{Bound, Gesture, TimeOfDay};
 
@@ -22,9 +22,9 @@ pub enum AutomationError {
         "{excerpt:?} is not a condition: write for example 'attic/window off', 'bath/floor below \
          28 until 30' or 'sunset to 23:00'"
     )]
-    InvalidGate { excerpt: String },
-    #[error("a rule or a limit has at most {GATES_MAX} conditions")]
-    TooManyGates,
+    InvalidCondition { excerpt: String },
+    #[error("a rule or a limit has at most {CONDITIONS_MAX} conditions")]
+    TooManyConditions,
     #[error("a limit needs a condition: write for example while attic/window off")]
     EmptyLimit,
     #[error(

@@ -11,7 +11,7 @@ use std::fmt;
 use solder_base::input;
 
 use super::action::excerpt;
-use super::gate::{parse_device, split_at_last};
+use super::condition::{parse_device, split_at_last};
 use super::{AutomationError, DeviceName, Number};
 
 /// Becomes true when the device's value passes `start`, and false when it returns to `end`.

@@ -36,7 +36,7 @@ pub struct Control {
     pub limit: String,
     /// The conditions of the limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub limits: Vec<GateStatus>,
+    pub limits: Vec<RuleConditionStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
     /// A window is waiting for the board's clock to be set.
@@ -108,7 +108,7 @@ impl Opinion {
 /// The state of one condition of a limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct GateStatus {
+pub struct RuleConditionStatus {
     pub condition: String,
     /// `None`: unknown.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -22,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::cycles::{Cycles, DeviceGraph};
 use super::{
-    Automation, DeviceName, DeviceState, Form, Gate, KeyPart, Limit, Test, Trigger, WiringError,
+    Automation, DeviceName, DeviceState, Form, KeyPart, Limit, RuleCondition, Test, Trigger,
+    WiringError,
 };
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -223,11 +224,11 @@ fn index_followers(followers: &[Follower]) -> BTreeMap<DeviceName, Vec<Follower>
 fn links_in(output: &DeviceName, part: &KeyPart, value: &str) -> Vec<Link> {
     if *part == KeyPart::Limit {
         let Ok(limit) = Limit::parse(value) else { return Vec::new() };
-        return condition_links(output, limit.gates);
+        return condition_links(output, limit.conditions);
     }
 
     let Ok(automation) = Automation::parse(part, value) else { return Vec::new() };
-    let mut links = condition_links(output, automation.gates);
+    let mut links = condition_links(output, automation.conditions);
 
     match (automation.form, part.input()) {
         // Its conditions only select the presses that count, and never switch the output.
@@ -241,10 +242,10 @@ fn links_in(output: &DeviceName, part: &KeyPart, value: &str) -> Vec<Link> {
     links
 }
 
-fn condition_links(output: &DeviceName, gates: Vec<Gate>) -> Vec<Link> {
+fn condition_links(output: &DeviceName, conditions: Vec<RuleCondition>) -> Vec<Link> {
     let mut links = Vec::new();
-    for gate in gates {
-        if let Gate { test: Test::Level { device, is_on }, timer: None } = gate {
+    for condition in conditions {
+        if let RuleCondition { test: Test::Level { device, is_on }, timer: None } = condition {
             let kind = if is_on { LinkKind::WhileOn } else { LinkKind::WhileOff };
             links.push(Link { from: device, to: output.clone(), kind });
         }
@@ -269,9 +270,11 @@ impl Follower {
         }
 
         let automation = Automation::parse(part, value).ok()?;
-        let inputs = automation.to_rule(part)?.gates.into_iter().map(|gate| match gate.test {
-            Test::Level { device, is_on: true } => Some(device),
-            _ => None,
+        let inputs = automation.to_rule(part)?.conditions.into_iter().map(|condition| {
+            match condition.test {
+                Test::Level { device, is_on: true } => Some(device),
+                _ => None,
+            }
         });
         Some(Follower { output: output.clone(), inputs: inputs.collect::<Option<_>>()? })
     }

@@ -10,57 +10,59 @@ use std::fmt;
 
 use solder_base::input;
 
-use super::gate::{GATES_MAX, parse_gates};
-use super::{AutomationError, DeviceName, Gate};
+use super::condition::{CONDITIONS_MAX, parse_conditions};
+use super::{AutomationError, DeviceName, RuleCondition};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
-    pub gates: Vec<Gate>,
+    pub conditions: Vec<RuleCondition>,
 }
 
 impl Limit {
     /// The first `while` is optional, and `;` also separates conditions.
     pub fn parse(raw: &str) -> Result<Limit, AutomationError> {
-        let mut gates = Vec::new();
+        let mut conditions = Vec::new();
         for clause in input::unquote(raw).split_terminator(';') {
-            let conditions = match clause.trim_start().split_once(' ') {
+            let text = match clause.trim_start().split_once(' ') {
                 Some((word, rest)) if word.eq_ignore_ascii_case("while") => rest,
                 _ => clause,
             };
 
-            gates.extend(parse_gates(conditions)?);
-            if gates.len() > GATES_MAX {
-                return Err(AutomationError::TooManyGates);
+            conditions.extend(parse_conditions(text)?);
+            if conditions.len() > CONDITIONS_MAX {
+                return Err(AutomationError::TooManyConditions);
             }
         }
 
-        if gates.is_empty() {
+        if conditions.is_empty() {
             return Err(AutomationError::EmptyLimit);
         }
-        Ok(Limit { gates })
+        Ok(Limit { conditions })
     }
 
-    /// Adds conditions. Each replaces the old conditions with the [same subject](Gate::same_subject).
-    /// A repeated condition keeps its place, so that a script with several commands changes nothing.
-    pub fn add(&mut self, added: &[Gate]) {
-        self.gates
+    /// Adds conditions. Each replaces the old conditions with the [same
+    /// subject](RuleCondition::same_subject). A repeated condition keeps its place, so that a
+    /// script with several commands changes nothing.
+    pub fn add(&mut self, added: &[RuleCondition]) {
+        self.conditions
             .retain(|old| added.contains(old) || !added.iter().any(|new| new.same_subject(old)));
-        for gate in added {
-            if !self.gates.contains(gate) {
-                self.gates.push(gate.clone());
+        for condition in added {
+            if !self.conditions.contains(condition) {
+                self.conditions.push(condition.clone());
             }
         }
     }
 
     /// The devices that the limit reads.
     pub fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        self.gates.iter().flat_map(Gate::devices)
+        self.conditions.iter().flat_map(RuleCondition::devices)
     }
 }
 
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clauses: Vec<String> = self.gates.iter().map(|gate| format!("while {gate}")).collect();
+        let clauses: Vec<String> =
+            self.conditions.iter().map(|condition| format!("while {condition}")).collect();
         f.write_str(&clauses.join(" "))
     }
 }

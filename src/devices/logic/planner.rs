@@ -234,8 +234,9 @@ impl Overview {
         // Broken conditions can be removed one at a time.
         let stored = key.value.as_deref().and_then(|value| Limit::parse(value).ok());
         let only_removes = stored.is_some_and(|stored| {
-            let is_shorter = limit.gates.len() < stored.gates.len();
-            is_shorter && limit.gates.iter().all(|gate| stored.gates.contains(gate))
+            let is_shorter = limit.conditions.len() < stored.conditions.len();
+            is_shorter
+                && limit.conditions.iter().all(|condition| stored.conditions.contains(condition))
         });
         if !only_removes {
             self.check_limit(&key.output, limit)?;
@@ -266,11 +267,11 @@ impl Overview {
         let Some(rule) = as_rule(&key.part, value) else { return Ok(None) };
         let stored = key.value.as_deref().and_then(|value| as_rule(&key.part, value));
 
-        match Suspicion::of_edit(&stored.unwrap_or_default().gates, &rule.gates, self) {
+        match Suspicion::of_edit(&stored.unwrap_or_default().conditions, &rule.conditions, self) {
             Some(suspicion) if !suspicion.may_be_intended(&rule) => {
                 Err(EditError::Suspect { part: key.part.clone(), suspicion: Box::new(suspicion) })
             }
-            _ => Ok(Suspicion::of_gates(&rule.gates, self)),
+            _ => Ok(Suspicion::of_conditions(&rule.conditions, self)),
         }
     }
 }

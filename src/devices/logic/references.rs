@@ -1,20 +1,20 @@
 //! Finds and renames the devices that a stored rule or limit refers to.
 
-use super::{Automation, DeviceName, Gate, KeyPart, Limit};
+use super::{Automation, DeviceName, KeyPart, Limit, RuleCondition};
 
 /// Returns the devices that the rule or limit in this key reads, each once. A wire's input is part
 /// of its key, so it counts even if the value is invalid.
 pub fn inputs_of(part: &KeyPart, value: &str) -> Vec<DeviceName> {
-    let gates = match part {
-        KeyPart::Limit => Limit::parse(value).map(|limit| limit.gates),
+    let conditions = match part {
+        KeyPart::Limit => Limit::parse(value).map(|limit| limit.conditions),
         _ if part.is_automation() => {
-            Automation::parse(part, value).map(|automation| automation.gates)
+            Automation::parse(part, value).map(|automation| automation.conditions)
         }
         _ => return Vec::new(),
     };
 
     let mut inputs = Vec::from_iter(part.input().cloned());
-    for device in gates.unwrap_or_default().iter().flat_map(Gate::devices) {
+    for device in conditions.unwrap_or_default().iter().flat_map(RuleCondition::devices) {
         if !inputs.contains(device) {
             inputs.push(device.clone());
         }
@@ -31,28 +31,28 @@ pub fn rename_in_conditions(
 ) -> Option<String> {
     match part {
         KeyPart::Limit => {
-            let gates = renamed(&Limit::parse(value).ok()?.gates, rename)?;
-            Some(Limit { gates }.to_string())
+            let conditions = renamed(&Limit::parse(value).ok()?.conditions, rename)?;
+            Some(Limit { conditions }.to_string())
         }
         _ if part.is_automation() => {
             let automation = Automation::parse(part, value).ok()?;
-            let gates = renamed(&automation.gates, rename)?;
-            Some(Automation { gates, ..automation }.to_string())
+            let conditions = renamed(&automation.conditions, rename)?;
+            Some(Automation { conditions, ..automation }.to_string())
         }
         _ => None,
     }
 }
 
 fn renamed(
-    gates: &[Gate],
+    conditions: &[RuleCondition],
     rename: &dyn Fn(&DeviceName) -> Option<DeviceName>,
-) -> Option<Vec<Gate>> {
-    let mut new_gates = gates.to_vec();
-    for device in new_gates.iter_mut().flat_map(Gate::devices_mut) {
+) -> Option<Vec<RuleCondition>> {
+    let mut new_conditions = conditions.to_vec();
+    for device in new_conditions.iter_mut().flat_map(RuleCondition::devices_mut) {
         if let Some(new_name) = rename(device) {
             *device = new_name;
         }
     }
 
-    if new_gates == gates { None } else { Some(new_gates) }
+    if new_conditions == conditions { None } else { Some(new_conditions) }
 }

@@ -12,7 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::action::excerpt;
-use super::{AutomationError, Gate, IfUnknown, Level, WiringError, parse_level};
+use super::{AutomationError, IfUnknown, Level, RuleCondition, WiringError, parse_level};
 
 /// Each rule has an entry in its output's report, which is written whenever one of them changes.
 pub(super) const RULES_MAX: usize = 100;
@@ -25,7 +25,7 @@ const RESERVED_NAMES: [&str; 2] = ["failsafe", "longest-on"];
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rule {
     pub options: RuleOptions,
-    pub gates: Vec<Gate>,
+    pub conditions: Vec<RuleCondition>,
     /// Only a threshold has its own minimum times. Otherwise they are settings of the output.
     pub min_on: Duration,
     pub min_off: Duration,

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::condition::CONDITIONS_MAX;
 use super::cycles::Cycles;
-use super::gate::GATES_MAX;
 use super::rule::{BOARD_RULES_MAX, RULES_MAX};
 use super::{
-    Automation, Combine, DeviceKind, DeviceName, DeviceState, Form, Gate, KeyPart, Level, Limit,
-    NumberRange, Test, Window,
+    Automation, Combine, DeviceKind, DeviceName, DeviceState, Form, KeyPart, Level, Limit,
+    NumberRange, RuleCondition, Test, Window,
 };
 
 /// Why a rule, a limit or a command does not fit.
@@ -61,9 +61,9 @@ pub enum WiringError {
 
     // Conditions.
     #[error("a condition needs {0}, which is not a device. `solder gpio list` shows all devices")]
-    GateWithoutDevice(DeviceName),
+    ConditionWithoutDevice(DeviceName),
     #[error("{0} cannot be its own condition: --while needs an input or another output")]
-    GateOnItself(DeviceName),
+    ConditionOnItself(DeviceName),
     #[error(
         "an on/off condition needs an input or another output, and {0} is a sensor: write for \
          example '{0} below 28 until 30'"
@@ -71,8 +71,8 @@ pub enum WiringError {
     LevelOfSensor(DeviceName),
     #[error("{0} is not a sensor, so it has no value to compare: write for example '{0} off'")]
     ValueWithoutSensor(DeviceName),
-    #[error("a rule or a limit has at most {GATES_MAX} conditions")]
-    TooManyGates,
+    #[error("a rule or a limit has at most {CONDITIONS_MAX} conditions")]
+    TooManyConditions,
     #[error("{0} is compared with itself: compare it with a number or another device")]
     ComparedWithItself(DeviceName),
 
@@ -152,12 +152,12 @@ impl WiringCheck<'_> {
                 self.location(window)?;
             }
         }
-        self.gates(&automation.gates)
+        self.conditions(&automation.conditions)
     }
 
     pub(super) fn limit(&self, limit: &Limit) -> Result<(), WiringError> {
         self.output_kind()?;
-        self.gates(&limit.gates)
+        self.conditions(&limit.conditions)
     }
 
     /// Checks that the output, whose state this is, can have the level of a named rule.
@@ -224,32 +224,34 @@ impl WiringCheck<'_> {
         Some(cycle)
     }
 
-    fn gates(&self, gates: &[Gate]) -> Result<(), WiringError> {
-        if gates.len() > GATES_MAX {
-            return Err(WiringError::TooManyGates);
+    fn conditions(&self, conditions: &[RuleCondition]) -> Result<(), WiringError> {
+        if conditions.len() > CONDITIONS_MAX {
+            return Err(WiringError::TooManyConditions);
         }
-        gates.iter().try_for_each(|gate| self.gate(gate))
+        conditions.iter().try_for_each(|condition| self.condition(condition))
     }
 
-    fn gate(&self, gate: &Gate) -> Result<(), WiringError> {
-        for window in gate.windows().unwrap_or_default() {
+    fn condition(&self, condition: &RuleCondition) -> Result<(), WiringError> {
+        for window in condition.windows().unwrap_or_default() {
             self.location(window)?;
         }
-        if let Some(comparison) = gate.comparison()
+        if let Some(comparison) = condition.comparison()
             && comparison.references().any(|device| *device == comparison.device)
         {
             return Err(WiringError::ComparedWithItself(comparison.device.clone()));
         }
-        gate.devices().try_for_each(|device| self.gate_device(&gate.test, device.clone()))
+        condition
+            .devices()
+            .try_for_each(|device| self.condition_device(&condition.test, device.clone()))
     }
 
-    fn gate_device(&self, test: &Test, device: DeviceName) -> Result<(), WiringError> {
+    fn condition_device(&self, test: &Test, device: DeviceName) -> Result<(), WiringError> {
         if device == *self.output {
-            return Err(WiringError::GateOnItself(device));
+            return Err(WiringError::ConditionOnItself(device));
         }
 
         match (test, self.inventory.kind(&device)) {
-            (_, None) => Err(WiringError::GateWithoutDevice(device)),
+            (_, None) => Err(WiringError::ConditionWithoutDevice(device)),
             (Test::Level { .. }, Some(DeviceKind::Sensor)) => {
                 Err(WiringError::LevelOfSensor(device))
             }

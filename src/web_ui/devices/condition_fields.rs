@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use solder_base::input::{self, DurationError};
 use solder_device_logic::{
-    ActionError, AmbiguousWindow, AutomationError, Bound, Comparison, Days, DeviceName, Gate,
-    GateTimer, Overview, PhraseError, Quantity, Test, TimeOfDay, Window,
+    ActionError, AmbiguousWindow, AutomationError, Bound, Comparison, ConditionTimer, Days,
+    DeviceName, Overview, PhraseError, Quantity, RuleCondition, Test, TimeOfDay, Window,
 };
 
 #[derive(Deserialize, Serialize)]
@@ -62,23 +62,24 @@ pub(super) enum FieldError {
 
 impl ConditionFields {
     /// Returns one entry for each condition, and for each window of a schedule.
-    pub(super) fn from_gates(gates: &[Gate]) -> Vec<ConditionFields> {
-        let mut conditions = Vec::new();
-        for gate in gates {
-            for test in TestFields::from_test(&gate.test) {
-                conditions.push(ConditionFields { test, timer: gate.timer.map(TimerFields::from) });
+    pub(super) fn from_conditions(conditions: &[RuleCondition]) -> Vec<ConditionFields> {
+        let mut fields = Vec::new();
+        for condition in conditions {
+            for test in TestFields::from_test(&condition.test) {
+                fields
+                    .push(ConditionFields { test, timer: condition.timer.map(TimerFields::from) });
             }
         }
-        conditions
+        fields
     }
 
-    pub(super) fn to_gate(&self, overview: &Overview) -> Result<Gate, FieldError> {
+    pub(super) fn to_condition(&self, overview: &Overview) -> Result<RuleCondition, FieldError> {
         let timer = match &self.timer {
-            Some(TimerFields::For(time)) => Some(GateTimer::For(parse_duration(time)?)),
-            Some(TimerFields::Within(time)) => Some(GateTimer::Within(parse_duration(time)?)),
+            Some(TimerFields::For(time)) => Some(ConditionTimer::For(parse_duration(time)?)),
+            Some(TimerFields::Within(time)) => Some(ConditionTimer::Within(parse_duration(time)?)),
             None => None,
         };
-        Ok(Gate { test: self.test.to_test(overview)?, timer })
+        Ok(RuleCondition { test: self.test.to_test(overview)?, timer })
     }
 }
 
@@ -160,11 +161,11 @@ impl From<&Bound> for BoundFields {
     }
 }
 
-impl From<GateTimer> for TimerFields {
-    fn from(timer: GateTimer) -> TimerFields {
+impl From<ConditionTimer> for TimerFields {
+    fn from(timer: ConditionTimer) -> TimerFields {
         match timer {
-            GateTimer::For(time) => TimerFields::For(input::write_duration(time)),
-            GateTimer::Within(time) => TimerFields::Within(input::write_duration(time)),
+            ConditionTimer::For(time) => TimerFields::For(input::write_duration(time)),
+            ConditionTimer::Within(time) => TimerFields::Within(input::write_duration(time)),
         }
     }
 }

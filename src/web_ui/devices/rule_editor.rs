@@ -10,8 +10,8 @@ use solder_api::codec::text::{read_json, send_json};
 use solder_base::types::{KeyRange, LeaseId, Revision, TxnOp};
 use solder_cluster::auth::Need;
 use solder_device_logic::{
-    Automation, DeviceName, DeviceState, Edit, Gate, KeyPart, Normalizer, OutputKey, Overview,
-    Plan, Rule,
+    Automation, DeviceName, DeviceState, Edit, KeyPart, Normalizer, OutputKey, Overview, Plan,
+    Rule, RuleCondition,
 };
 
 use super::condition_fields::ConditionFields;
@@ -55,8 +55,10 @@ impl RuleListing {
         }
 
         for status in state.control.iter().flat_map(|control| &control.limits) {
-            let gate = Gate::parse(&status.condition).ok();
-            listing.enforced_conditions.push(ConditionFields::from_gates(gate.as_slice()).pop());
+            let condition = RuleCondition::parse(&status.condition).ok();
+            listing
+                .enforced_conditions
+                .push(ConditionFields::from_conditions(condition.as_slice()).pop());
         }
         listing
     }

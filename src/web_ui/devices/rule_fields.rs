@@ -5,8 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 use solder_device_logic::{
-    Automation, AutomationError, DeviceName, Form, Gate, GateTimer, Gesture, IfUnknown, KeyPart,
-    Limit, Overview, RuleOptions, Test, Threshold, Trigger, Window, Wire, parse_level,
+    Automation, AutomationError, ConditionTimer, DeviceName, Form, Gesture, IfUnknown, KeyPart,
+    Limit, Overview, RuleCondition, RuleOptions, Test, Threshold, Trigger, Window, Wire,
+    parse_level,
 };
 
 use super::condition_fields::{ConditionFields, FieldError, duration_field, parse_duration};
@@ -46,7 +47,7 @@ impl RuleFields {
             return Ok(RuleFields {
                 form: FormFields::Limit,
                 base: Vec::new(),
-                conditions: ConditionFields::from_gates(&Limit::parse(value)?.gates),
+                conditions: ConditionFields::from_conditions(&Limit::parse(value)?.conditions),
                 is_paused: false,
             });
         }
@@ -54,8 +55,8 @@ impl RuleFields {
         let automation = Automation::parse(part, value)?;
         Ok(RuleFields {
             form: FormFields::new(part, &automation.form),
-            base: ConditionFields::from_gates(base_gate(part, &automation).as_slice()),
-            conditions: ConditionFields::from_gates(&automation.gates),
+            base: ConditionFields::from_conditions(base_condition(part, &automation).as_slice()),
+            conditions: ConditionFields::from_conditions(&automation.conditions),
             is_paused: automation.is_paused,
         })
     }
@@ -67,12 +68,12 @@ impl RuleFields {
 
     /// Returns the value for the key. Only the single fields have been checked.
     pub(super) fn to_text(&self, overview: &Overview) -> Result<String, FieldError> {
-        let base: Vec<Gate> =
-            self.base.iter().map(|it| it.to_gate(overview)).collect::<Result<_, _>>()?;
-        let gates = self.gates(overview)?;
+        let base: Vec<RuleCondition> =
+            self.base.iter().map(|it| it.to_condition(overview)).collect::<Result<_, _>>()?;
+        let conditions = self.to_conditions(overview)?;
 
         let form = match &self.form {
-            FormFields::Limit => return Ok(Limit { gates }.to_string()),
+            FormFields::Limit => return Ok(Limit { conditions }.to_string()),
             FormFields::Rule { level, if_unknown, .. } => Form::Named(RuleOptions {
                 level: parse_level(level)?,
                 if_unknown: IfUnknown::parse(if_unknown)?,
@@ -96,22 +97,22 @@ impl RuleFields {
                 ..base_wire(&base)?
             }),
         };
-        Ok(Automation { form, gates, is_paused: self.is_paused }.to_string())
+        Ok(Automation { form, conditions, is_paused: self.is_paused }.to_string())
     }
 
-    fn gates(&self, overview: &Overview) -> Result<Vec<Gate>, FieldError> {
-        let mut gates = Vec::new();
-        for (position, condition) in (1..).zip(&self.conditions) {
+    fn to_conditions(&self, overview: &Overview) -> Result<Vec<RuleCondition>, FieldError> {
+        let mut conditions = Vec::new();
+        for (position, fields) in (1..).zip(&self.conditions) {
             let locate = |error| FieldError::InCondition { position, error: Box::new(error) };
-            let gate = condition.to_gate(overview).map_err(locate)?;
+            let condition = fields.to_condition(overview).map_err(locate)?;
 
             // The parser checks that the fields fit together, such as the direction of `until`.
-            Gate::parse(&gate.to_string()).map_err(|error| locate(error.into()))?;
-            if !gates.contains(&gate) {
-                gates.push(gate);
+            RuleCondition::parse(&condition.to_string()).map_err(|error| locate(error.into()))?;
+            if !conditions.contains(&condition) {
+                conditions.push(condition);
             }
         }
-        Ok(gates)
+        Ok(conditions)
     }
 }
 
@@ -156,49 +157,49 @@ impl FormFields {
 }
 
 /// See [`RuleFields::base`].
-fn base_gate(part: &KeyPart, automation: &Automation) -> Option<Gate> {
+fn base_condition(part: &KeyPart, automation: &Automation) -> Option<RuleCondition> {
     match &automation.form {
         Form::Named(_) => None,
         // `to_rule` leaves out buttons, and does not tell `hold 0s` from `follow`.
-        Form::Wire(wire) => Some(wire_gate(part.input()?, wire)),
+        Form::Wire(wire) => Some(wire_condition(part.input()?, wire)),
         Form::Threshold(_) | Form::Schedule(_) => {
-            automation.to_rule(part)?.gates.into_iter().next()
+            automation.to_rule(part)?.conditions.into_iter().next()
         }
     }
 }
 
-fn wire_gate(input: &DeviceName, wire: &Wire) -> Gate {
+fn wire_condition(input: &DeviceName, wire: &Wire) -> RuleCondition {
     let timer = match wire.trigger {
-        Trigger::Hold(time) => Some(GateTimer::Within(time)),
+        Trigger::Hold(time) => Some(ConditionTimer::Within(time)),
         Trigger::Follow | Trigger::Toggle | Trigger::Set(_) => None,
     };
-    Gate { test: Test::Level { device: input.clone(), is_on: !wire.inverts }, timer }
+    RuleCondition { test: Test::Level { device: input.clone(), is_on: !wire.inverts }, timer }
 }
 
-fn base_wire(base: &[Gate]) -> Result<Wire, FieldError> {
-    let [Gate { test: Test::Level { is_on, .. }, timer }] = base else {
+fn base_wire(base: &[RuleCondition]) -> Result<Wire, FieldError> {
+    let [RuleCondition { test: Test::Level { is_on, .. }, timer }] = base else {
         return Err(FieldError::UnsupportedBase);
     };
     let trigger = match timer {
         None => Trigger::Follow,
-        Some(GateTimer::Within(time)) => Trigger::Hold(*time),
-        Some(GateTimer::For(_)) => return Err(FieldError::UnsupportedBase),
+        Some(ConditionTimer::Within(time)) => Trigger::Hold(*time),
+        Some(ConditionTimer::For(_)) => return Err(FieldError::UnsupportedBase),
     };
     Ok(Wire { trigger, inverts: !is_on, ..Wire::default() })
 }
 
-fn base_threshold(base: &[Gate]) -> Result<Threshold, FieldError> {
-    let [Gate { test: Test::Value(comparison), timer: None }] = base else {
+fn base_threshold(base: &[RuleCondition]) -> Result<Threshold, FieldError> {
+    let [RuleCondition { test: Test::Value(comparison), timer: None }] = base else {
         return Err(FieldError::UnsupportedBase);
     };
     let (start, end) = comparison.fixed_bounds().ok_or(FieldError::UnsupportedBase)?;
     Ok(Threshold::new(comparison.is_below, start, Some(end))?)
 }
 
-fn base_windows(base: &[Gate]) -> Result<Vec<Window>, FieldError> {
+fn base_windows(base: &[RuleCondition]) -> Result<Vec<Window>, FieldError> {
     let mut windows = Vec::new();
-    for gate in base {
-        windows.extend_from_slice(gate.windows().ok_or(FieldError::UnsupportedBase)?);
+    for condition in base {
+        windows.extend_from_slice(condition.windows().ok_or(FieldError::UnsupportedBase)?);
     }
     Ok(windows)
 }

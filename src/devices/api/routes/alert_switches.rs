@@ -6,7 +6,7 @@ use solder_api::codec::text::shell_word;
 use solder_api::status::AlarmWatch;
 use solder_base::signal::Boxed;
 use solder_client::rpc::{Condition, conditions};
-use solder_device_logic::{DeviceName, DeviceState, Gate, Health, Level, Priority, Test};
+use solder_device_logic::{DeviceName, DeviceState, Health, Level, Priority, RuleCondition, Test};
 use solder_device_runtime::Subscription;
 
 use super::view;
@@ -84,24 +84,24 @@ pub(super) fn held_off_condition(
 }
 
 /// Returns the conditions of the rules that want the switch on.
-fn causes(state: &DeviceState, state_of: StateLookup<'_>) -> Vec<Gate> {
-    let mut gates = Vec::new();
+fn causes(state: &DeviceState, state_of: StateLookup<'_>) -> Vec<RuleCondition> {
+    let mut conditions = Vec::new();
     for (part, rule) in state.active_rules() {
         let status = state.progress.get(&part.automation_id());
         if status.and_then(|status| Level::parse(&status.wants)).is_some_and(Level::is_on) {
-            gates.extend(rule.gates);
+            conditions.extend(rule.conditions);
         }
     }
 
     // `within` outlasts a press, and "the button is off" would explain nothing.
-    gates.retain(|gate| {
-        let Test::Level { device, is_on } = &gate.test else { return true };
+    conditions.retain(|condition| {
+        let Test::Level { device, is_on } = &condition.test else { return true };
         let level = state_of(device)
             .filter(|input| input.health == Health::Healthy)
             .and_then(|input| input.level());
         level.is_none_or(|level| level.is_on() == *is_on)
     });
-    gates
+    conditions
 }
 
 /// The watch keeps all devices of the cluster in memory.

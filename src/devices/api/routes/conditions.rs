@@ -6,7 +6,7 @@ use solder_client::rpc::{Condition, conditions};
 use solder_cluster::remedy::{self, Card, Responders};
 use solder_device_logic::{
     Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, DeviceState,
-    Gate, KeyPart, Level, Limit, Priority, WiringError,
+    KeyPart, Level, Limit, Priority, RuleCondition, WiringError,
 };
 
 use super::alert_switches::{StateLookup, alert_condition, held_off_condition};
@@ -135,8 +135,8 @@ fn rejoin_fix(board: &str, removal: &str) -> String {
 
 fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {
     let limit = Limit::parse(limit).ok()?;
-    let gate = limit.gates.iter().find(|gate| gate.reads(device))?;
-    Some(shell_word(&gate.to_string()))
+    let condition = limit.conditions.iter().find(|condition| condition.reads(device))?;
+    Some(shell_word(&condition.to_string()))
 }
 
 fn rule_fix(output: &str, rule: &str, broken: &BrokenAutomation) -> String {
@@ -230,8 +230,9 @@ fn kept_on_condition(
         return None;
     }
 
-    let gates = state.active_rules().flat_map(|(_, rule)| rule.gates);
-    let comparisons: Vec<Gate> = gates.filter(|gate| gate.comparison().is_some()).collect();
+    let conditions = state.active_rules().flat_map(|(_, rule)| rule.conditions);
+    let comparisons: Vec<RuleCondition> =
+        conditions.filter(|condition| condition.comparison().is_some()).collect();
     if comparisons.is_empty() {
         return None;
     }

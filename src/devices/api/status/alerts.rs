@@ -6,7 +6,7 @@ use solder_client::rpc::conditions::{
     CLOCK_NOT_SET, Code, DEVICE_FAILED, DEVICES_NOT_RUNNING, MQTT_NOT_RUNNING, OUTPUT_BLOCKED,
     SWITCH_ALERT, SWITCH_DISARMED, THERMOSTAT_OVERRIDDEN,
 };
-use solder_device_logic::{DeviceName, DeviceState, Gate, Priority};
+use solder_device_logic::{DeviceName, DeviceState, Priority, RuleCondition};
 
 use super::switch_levels::{SwitchLevels, has_off_override};
 use super::{DeviceStatus, DevicesStatus, with_readings};
@@ -115,8 +115,9 @@ fn describe_alarm_end(switch: &DeviceState, status: &DevicesStatus) -> String {
         format!("{name} is off again")
     };
 
-    let gates: Vec<Gate> = switch.active_rules().flat_map(|(_, rule)| rule.gates).collect();
-    with_readings(text, &gates, |device: &DeviceName| status.device_state(&device.to_string()))
+    let conditions: Vec<RuleCondition> =
+        switch.active_rules().flat_map(|(_, rule)| rule.conditions).collect();
+    with_readings(text, &conditions, |device: &DeviceName| status.device_state(&device.to_string()))
 }
 
 #[cfg(test)]

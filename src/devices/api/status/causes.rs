@@ -12,7 +12,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
     CLOCK_NOT_SET, DEVICE_FAILED, DEVICES_NOT_RUNNING, LIMIT_UNKNOWN, MQTT_NOT_RUNNING,
 };
-use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Gate, Health, Limit};
+use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Health, Limit, RuleCondition};
 
 use super::DeviceStatus;
 
@@ -94,12 +94,13 @@ impl<'a> DeviceCauses<'a> {
 
     fn why_limit_unknown(&self, causes: &Causes<'a>, output: &DeviceName) -> Option<Cause<'a>> {
         let limits = &self.devices.get(output)?.state.control.as_ref()?.limits;
-        let unknown = limits.iter().filter(|gate| gate.holds.is_none());
-        let gates: Vec<Gate> = unknown.filter_map(|it| Gate::parse(&it.condition).ok()).collect();
+        let unknown = limits.iter().filter(|status| status.holds.is_none());
+        let conditions: Vec<RuleCondition> =
+            unknown.filter_map(|it| RuleCondition::parse(&it.condition).ok()).collect();
 
-        let needs_clock = gates.iter().any(|gate| gate.windows().is_some());
+        let needs_clock = conditions.iter().any(|condition| condition.windows().is_some());
         let clock = causes.find(&output.board, CLOCK_NOT_SET).filter(|_| needs_clock);
-        let inputs: Vec<&DeviceName> = gates.iter().flat_map(Gate::devices).collect();
+        let inputs: Vec<&DeviceName> = conditions.iter().flat_map(RuleCondition::devices).collect();
 
         // The responding board knows its own devices, even while it cannot publish them.
         let is_remote = inputs.iter().any(|input| input.board != output.board);
@@ -215,9 +216,10 @@ fn is_virtual_switch(state: &DeviceState) -> bool {
 }
 
 fn inputs_of(state: &DeviceState) -> BTreeSet<DeviceName> {
-    let mut gates: Vec<Gate> = state.active_rules().flat_map(|(_, rule)| rule.gates).collect();
+    let mut conditions: Vec<RuleCondition> =
+        state.active_rules().flat_map(|(_, rule)| rule.conditions).collect();
     if let Some(Ok(limit)) = state.limit.as_deref().map(Limit::parse) {
-        gates.extend(limit.gates);
+        conditions.extend(limit.conditions);
     }
-    gates.iter().flat_map(Gate::devices).cloned().collect()
+    conditions.iter().flat_map(RuleCondition::devices).cloned().collect()
 }

@@ -2,20 +2,20 @@
 
 use std::borrow::Borrow;
 
-use solder_device_logic::{DeviceName, DeviceState, Gate, Health, UNKNOWN};
+use solder_device_logic::{DeviceName, DeviceState, Health, RuleCondition, UNKNOWN};
 
 /// An alert has to fit into a push message.
 const READINGS_MAX: usize = 4;
 
-/// Appends the readings of the devices in `gates` to a text. It leaves out the devices for which
-/// `state_of` returns `None`.
+/// Appends the readings of the devices in `conditions` to a text. It leaves out the devices for
+/// which `state_of` returns `None`.
 pub(crate) fn with_readings<S: Borrow<DeviceState>>(
     text: String,
-    gates: &[Gate],
+    conditions: &[RuleCondition],
     state_of: impl Fn(&DeviceName) -> Option<S>,
 ) -> String {
     let mut readings = Vec::new();
-    for device in gates.iter().flat_map(Gate::devices) {
+    for device in conditions.iter().flat_map(RuleCondition::devices) {
         let Some(state) = state_of(device) else { continue };
 
         let reading = describe_reading(device, state.borrow());

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_device_logic::{
-    Bound, Combine, Control, DeviceName, DeviceState, Gate, GateTimer, Health, Level, Priority,
-    Test,
+    Bound, Combine, ConditionTimer, Control, DeviceName, DeviceState, Health, Level, Priority,
+    RuleCondition, Test,
 };
 
 use super::DeviceStatus;
@@ -51,23 +51,24 @@ impl<'a> SwitchLevels<'a> {
     /// Tells whether the rules want the switch on, or may want off only because an input is unknown
     /// or a `for` has begun again. Under an override, the switch's report shows neither.
     fn may_have_cause(&self, state: &DeviceState) -> bool {
-        let is_open = |gate: &Gate| {
-            matches!(gate.timer, Some(GateTimer::For(_)))
-                || gate.devices().any(|device| self.current_state(device).is_none())
+        let is_open = |condition: &RuleCondition| {
+            matches!(condition.timer, Some(ConditionTimer::For(_)))
+                || condition.devices().any(|device| self.current_state(device).is_none())
         };
-        let is_false =
-            |gate: &Gate| self.is_refuted(gate) || self.is_in_normal_range(gate) == Some(true);
+        let is_false = |condition: &RuleCondition| {
+            self.is_refuted(condition) || self.is_in_normal_range(condition) == Some(true)
+        };
 
         do_rules_want_on(state)
-            || state
-                .active_rules()
-                .any(|(_, rule)| rule.gates.iter().any(is_open) && !rule.gates.iter().any(is_false))
+            || state.active_rules().any(|(_, rule)| {
+                rule.conditions.iter().any(is_open) && !rule.conditions.iter().any(is_false)
+            })
     }
 
     /// Tells whether a comparison's value has returned to its end. `None` if that is not known.
-    fn is_in_normal_range(&self, gate: &Gate) -> Option<bool> {
+    fn is_in_normal_range(&self, condition: &RuleCondition) -> Option<bool> {
         let value_of = |device| self.current_state(device)?.parse::<f64>().ok();
-        let comparison = gate.comparison()?;
+        let comparison = condition.comparison()?;
 
         let Bound { device, number } = &comparison.end;
         let end = number + device.as_ref().map_or(Some(0.0), value_of)?;
@@ -108,38 +109,42 @@ impl<'a> SwitchLevels<'a> {
         }
 
         state.active_rules().any(|(_, rule)| {
-            let is_open = |gate| self.reads_doubt(gate) || (is_off && self.may_be_counting(gate));
-            rule.gates.iter().any(is_open) && !rule.gates.iter().any(|gate| self.is_refuted(gate))
+            let is_open = |condition| {
+                self.reads_doubt(condition) || (is_off && self.may_be_counting(condition))
+            };
+            rule.conditions.iter().any(is_open)
+                && !rule.conditions.iter().any(|condition| self.is_refuted(condition))
         })
     }
 
     /// Tells whether a condition of the limit is false, and a restart cannot be the reason.
     fn is_disarmed(&self, control: &Control) -> bool {
-        let false_gates = control.limits.iter().filter(|gate| gate.holds == Some(false));
-        let mut gates = false_gates.filter_map(|gate| Gate::parse(&gate.condition).ok());
-        gates.any(|gate| match gate.timer {
-            Some(GateTimer::For(_)) => self.is_refuted(&gate),
-            _ => !self.reads_doubt(&gate),
+        let unmet = control.limits.iter().filter(|status| status.holds == Some(false));
+        let mut conditions =
+            unmet.filter_map(|status| RuleCondition::parse(&status.condition).ok());
+        conditions.any(|condition| match condition.timer {
+            Some(ConditionTimer::For(_)) => self.is_refuted(&condition),
+            _ => !self.reads_doubt(&condition),
         })
     }
 
-    fn reads_doubt(&self, gate: &Gate) -> bool {
-        gate.devices().any(|device| self.in_doubt.contains(device))
+    fn reads_doubt(&self, condition: &RuleCondition) -> bool {
+        condition.devices().any(|device| self.in_doubt.contains(device))
     }
 
     /// Tells whether this is a `for` on an output with rules. A restart switches that output off
     /// and on again, which looks like a real start, so [`Control::provisional`] is not set.
-    fn may_be_counting(&self, gate: &Gate) -> bool {
-        let input = gate.subject().and_then(|device| self.states.get(device));
+    fn may_be_counting(&self, condition: &RuleCondition) -> bool {
+        let input = condition.subject().and_then(|device| self.states.get(device));
         let has_rules = input.is_some_and(|input| !input.progress.is_empty());
-        has_rules && matches!(gate.timer, Some(GateTimer::For(_)))
+        has_rules && matches!(condition.timer, Some(ConditionTimer::For(_)))
     }
 
     /// Tells whether the condition needs a level that its device certainly does not have.
-    fn is_refuted(&self, gate: &Gate) -> bool {
-        let Test::Level { device, is_on } = &gate.test else { return false };
+    fn is_refuted(&self, condition: &RuleCondition) -> bool {
+        let Test::Level { device, is_on } = &condition.test else { return false };
         let differs = self.certain_level(device).is_some_and(|level| level.is_on() != *is_on);
-        differs && !matches!(gate.timer, Some(GateTimer::Within(_)))
+        differs && !matches!(condition.timer, Some(ConditionTimer::Within(_)))
     }
 }
 

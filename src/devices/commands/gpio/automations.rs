@@ -234,7 +234,7 @@ pub(super) fn with_readings(
     overview: &Overview,
 ) -> String {
     let readings = match (part, Automation::parse(part, value)) {
-        (KeyPart::Rule(_), Ok(rule)) => conditions::readings(&rule.gates, overview),
+        (KeyPart::Rule(_), Ok(rule)) => conditions::readings(&rule.conditions, overview),
         _ => String::new(),
     };
     if readings.is_empty() { text } else { format!("{text} ({readings})").trim_start().to_owned() }

@@ -1,9 +1,10 @@
-//! The `--while` conditions of rules and limits. The type of one condition is `Gate`.
+//! The `--while` conditions of rules and limits.
 
 use clap::Args;
 use solder_cli::Session;
 use solder_device_logic::{
-    Comparison, DeviceName, DeviceState, Gate, Health, Overview, Phrase, PhraseError, Quantity,
+    Comparison, DeviceName, DeviceState, Health, Overview, Phrase, PhraseError, Quantity,
+    RuleCondition,
 };
 use solder_process::{CliError, CliResult};
 
@@ -31,10 +32,10 @@ impl ConditionArgs {
     /// Returns a rule's conditions after an edit. Without a flag, the rule keeps those in `stored`.
     pub(super) async fn apply(
         &self,
-        stored: Vec<Gate>,
+        stored: Vec<RuleCondition>,
         overview: &Overview,
         session: &Session,
-    ) -> CliResult<Vec<Gate>> {
+    ) -> CliResult<Vec<RuleCondition>> {
         if self.is_given() { parse_new(&self.phrases, overview, session).await } else { Ok(stored) }
     }
 }
@@ -44,7 +45,7 @@ pub(super) async fn parse_new(
     typed: &[String],
     overview: &Overview,
     session: &Session,
-) -> CliResult<Vec<Gate>> {
+) -> CliResult<Vec<RuleCondition>> {
     let phrases = parse(typed, &|name| is_device(name, overview))?;
     if let Some(window) = phrases.iter().find_map(Phrase::ambiguity) {
         return Err(CliError::usage(PhraseError::from(window.clone())));
@@ -56,12 +57,13 @@ pub(super) async fn parse_new(
 /// device.
 pub(super) async fn parse_stored(
     typed: &[String],
-    stored: &[Gate],
+    stored: &[RuleCondition],
     overview: &Overview,
     session: &Session,
-) -> CliResult<Vec<Gate>> {
-    let is_stored =
-        |name: &str| stored.iter().flat_map(Gate::devices).any(|it| it.to_string() == name);
+) -> CliResult<Vec<RuleCondition>> {
+    let is_stored = |name: &str| {
+        stored.iter().flat_map(RuleCondition::devices).any(|it| it.to_string() == name)
+    };
     let phrases = parse(typed, &|name| is_stored(name) || is_device(name, overview))?;
     resolve(&phrases, lookup_stored, overview, session).await
 }
@@ -88,7 +90,7 @@ async fn resolve(
     lookup: fn(&str, &Overview) -> CliResult<DeviceName>,
     overview: &Overview,
     session: &Session,
-) -> CliResult<Vec<Gate>> {
+) -> CliResult<Vec<RuleCondition>> {
     let has_short_name = phrases.iter().flat_map(Phrase::names).any(|name| !name.contains('/'));
     let own_board =
         if has_short_name { short_names::read_own_board(session).await?.0 } else { String::new() };
@@ -97,26 +99,27 @@ async fn resolve(
         lookup(full_name.as_deref().unwrap_or(name), overview)
     };
 
-    let mut gates = Vec::new();
+    let mut conditions = Vec::new();
     for phrase in phrases {
-        for gate in phrase.resolve(overview, find_device, CliError::usage)? {
-            if !gates.contains(&gate) {
-                gates.push(gate);
+        for condition in phrase.resolve(overview, find_device, CliError::usage)? {
+            if !conditions.contains(&condition) {
+                conditions.push(condition);
             }
         }
     }
-    Ok(gates)
+    Ok(conditions)
 }
 
 /// Formats conditions for a suggested command.
-pub(super) fn to_flags(gates: &[Gate]) -> String {
-    Vec::from_iter(gates.iter().map(|gate| format!("--while {}", quote(gate)))).join(" ")
+pub(super) fn to_flags(conditions: &[RuleCondition]) -> String {
+    Vec::from_iter(conditions.iter().map(|condition| format!("--while {}", quote(condition))))
+        .join(" ")
 }
 
 /// Lists the current state of each device in the conditions, as in `hall/temp: 19 °C`.
-pub(super) fn readings(gates: &[Gate], overview: &Overview) -> String {
+pub(super) fn readings(conditions: &[RuleCondition], overview: &Overview) -> String {
     let mut readings = Vec::new();
-    for device in gates.iter().flat_map(Gate::devices) {
+    for device in conditions.iter().flat_map(RuleCondition::devices) {
         let Some(state) = state_of(device, overview) else { continue };
         let reading = match state.health {
             Health::Healthy => format!("{device}: {}", rounded_with_unit(state)),
@@ -133,12 +136,16 @@ pub(super) fn readings(gates: &[Gate], overview: &Overview) -> String {
 }
 
 /// Warns about the conditions that an edit has dropped, and about doubtful new comparisons.
-pub(super) fn warn_about_changes(old: &[Gate], new: &[Gate], overview: &Overview) {
-    for dropped in old.iter().filter(|gate| !new.contains(gate)) {
+pub(super) fn warn_about_changes(
+    old: &[RuleCondition],
+    new: &[RuleCondition],
+    overview: &Overview,
+) {
+    for dropped in old.iter().filter(|condition| !new.contains(condition)) {
         errln!("Warning: the condition '{dropped}' no longer applies.");
     }
 
-    for added in new.iter().filter(|gate| !old.contains(gate)) {
+    for added in new.iter().filter(|condition| !old.contains(condition)) {
         let Some(comparison) = added.comparison() else { continue };
         // `for` and `within` also keep the output from following every reading.
         if added.timer.is_none() && !has_hysteresis(comparison, overview) {
@@ -159,8 +166,11 @@ fn has_hysteresis(comparison: &Comparison, overview: &Overview) -> bool {
     comparison.start != comparison.end || number.is_some_and(|range| range.gap.0 > 0.0)
 }
 
-fn differing_units<'a>(gate: &Gate, overview: &'a Overview) -> Option<(&'a str, &'a str)> {
-    let states = gate.devices().filter_map(|device| state_of(device, overview));
+fn differing_units<'a>(
+    condition: &RuleCondition,
+    overview: &'a Overview,
+) -> Option<(&'a str, &'a str)> {
+    let states = condition.devices().filter_map(|device| state_of(device, overview));
     let mut units = states.map(|state| state.unit.as_str()).filter(|unit| !unit.is_empty());
     let first = units.next()?;
     Some((first, units.find(|unit| !Quantity::is_same_unit(unit, first))?))

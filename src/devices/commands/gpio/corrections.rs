@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use solder_device_logic::{
-    Automation, Form, Gate, IfUnknown, KeyPart, Level, Limit, OutputKey, Overview, RuleOptions,
-    Suspicion,
+    Automation, Form, IfUnknown, KeyPart, Level, Limit, OutputKey, Overview, RuleCondition,
+    RuleOptions, Suspicion,
 };
 
 use super::{conditions, output_state};
@@ -37,9 +37,9 @@ fn separate_rules(key: &OutputKey, rule: &Automation, overview: &Overview) -> Op
     let mut taken: BTreeSet<String> = others.map(|other| other.to_lowercase()).collect();
 
     let mut commands = Vec::new();
-    for gates in overview.alternatives(&rule.gates)? {
+    for conditions in overview.alternatives(&rule.conditions)? {
         let command = command_for(&key.output, &KeyPart::Rule(claim_name(name, &mut taken)));
-        commands.push(format!("{command} {}", rule_flags(&gates, *options, rule.is_paused)));
+        commands.push(format!("{command} {}", rule_flags(&conditions, *options, rule.is_paused)));
     }
     Some(commands)
 }
@@ -55,8 +55,8 @@ fn claim_name(wanted: &str, taken: &mut BTreeSet<String>) -> String {
     name
 }
 
-fn rule_flags(gates: &[Gate], options: RuleOptions, is_paused: bool) -> String {
-    let mut flags = vec![conditions::to_flags(gates)];
+fn rule_flags(conditions: &[RuleCondition], options: RuleOptions, is_paused: bool) -> String {
+    let mut flags = vec![conditions::to_flags(conditions)];
     if options.level != Level::ON {
         flags.push(format!("--level {}", options.level));
     }
@@ -73,14 +73,14 @@ fn rule_flags(gates: &[Gate], options: RuleOptions, is_paused: bool) -> String {
 fn for_limit(
     key: &OutputKey,
     limit: &Limit,
-    conflicting: &[Gate],
+    conflicting: &[RuleCondition],
     suspicion: &Suspicion,
     overview: &Overview,
 ) -> Option<String> {
     let command = format!("solder gpio limit {}", quote(&key.output));
     let stored = key.value.as_deref().and_then(|value| Limit::parse(value).ok());
-    let mut kept = stored.map(|stored| stored.gates).unwrap_or_default();
-    kept.retain(|gate| conflicting.contains(gate));
+    let mut kept = stored.map(|stored| stored.conditions).unwrap_or_default();
+    kept.retain(|condition| conflicting.contains(condition));
     if !kept.is_empty() {
         return Some(format!(
             "--while adds to the stored limit. If it is safe to do without the stored condition, \
@@ -89,7 +89,7 @@ fn for_limit(
         ));
     }
 
-    let corrected = Limit { gates: suspicion.corrected_limit(&limit.gates)? };
+    let corrected = Limit { conditions: suspicion.corrected_limit(&limit.conditions)? };
     if overview.suspicion(&KeyPart::Limit, &corrected.to_string()).is_some() {
         return None;
     }
@@ -97,6 +97,6 @@ fn for_limit(
         Some(_) => "in both windows",
         None => "between the two values",
     };
-    let flags = conditions::to_flags(&corrected.gates);
+    let flags = conditions::to_flags(&corrected.conditions);
     Some(format!("To allow the output {when}, run:\n  {command} --replace {flags}"))
 }

@@ -11,8 +11,8 @@ use clap::Args;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Control, DeviceName, DeviceState, Gate, GateStatus, Health, KeyPart, Limit, OutputKey,
-    Overview, Priority,
+    Control, DeviceName, DeviceState, Health, KeyPart, Limit, OutputKey, Overview, Priority,
+    RuleCondition, RuleConditionStatus,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -53,7 +53,7 @@ struct LimitReport<'a> {
     /// The output's board has applied the edit. False if no board can confirm that.
     confirmed: bool,
     /// The state of each condition, if the board has reported it.
-    limits: &'a [GateStatus],
+    limits: &'a [RuleConditionStatus],
 }
 
 impl<'a> LimitReport<'a> {
@@ -134,7 +134,7 @@ async fn add_conditions(
         let starts_empty = args.replace || key.value.is_none();
         let stored = if starts_empty { Vec::new() } else { stored_conditions(&key)? };
 
-        let mut limit = Limit { gates: stored };
+        let mut limit = Limit { conditions: stored };
         limit.add(&added);
         let plan = output_key::plan(&key, Some(&limit.to_string()), overview)?;
         if let Some(changed) = output_key::try_commit(&plan, session).await? {
@@ -147,8 +147,8 @@ async fn add_conditions(
 }
 
 /// Points out the devices that make a limit weaker than it looks.
-fn note_weak_inputs(gates: &[Gate], overview: &Overview) {
-    for device in BTreeSet::from_iter(gates.iter().flat_map(Gate::devices)) {
+fn note_weak_inputs(conditions: &[RuleCondition], overview: &Overview) {
+    for device in BTreeSet::from_iter(conditions.iter().flat_map(RuleCondition::devices)) {
         let Some(state) = overview.devices.get(&device.to_string()) else { continue };
 
         // Editing a limit needs unrestricted access, but writing a virtual device does not.
@@ -179,14 +179,14 @@ async fn remove_conditions(
         return remove(&key, overview, session).await;
     }
 
-    let mut limit = Limit { gates: stored_conditions(&key)? };
-    let removed = conditions::parse_stored(typed, &limit.gates, overview, session).await?;
-    for missing in removed.iter().filter(|gate| !limit.gates.contains(gate)) {
+    let mut limit = Limit { conditions: stored_conditions(&key)? };
+    let removed = conditions::parse_stored(typed, &limit.conditions, overview, session).await?;
+    for missing in removed.iter().filter(|condition| !limit.conditions.contains(condition)) {
         errln!("Note: the limit of {} has no condition '{missing}'.", key.output);
     }
 
-    limit.gates.retain(|gate| !removed.contains(gate));
-    if limit.gates.is_empty() {
+    limit.conditions.retain(|condition| !removed.contains(condition));
+    if limit.conditions.is_empty() {
         remove(&key, overview, session).await
     } else {
         let plan = output_key::plan(&key, Some(&limit.to_string()), overview)?;
@@ -196,9 +196,9 @@ async fn remove_conditions(
     }
 }
 
-fn stored_conditions(key: &OutputKey) -> CliResult<Vec<Gate>> {
+fn stored_conditions(key: &OutputKey) -> CliResult<Vec<RuleCondition>> {
     match Limit::parse(output_key::require_value(key)?) {
-        Ok(limit) => Ok(limit.gates),
+        Ok(limit) => Ok(limit.conditions),
         Err(error) => Err(CliError::other(format!(
             "the stored limit is invalid: {error}. Write a new limit with --replace"
         ))
@@ -221,14 +221,14 @@ async fn confirm(
     if let (Some(invalid), Err(_)) = (&key.value, stored_conditions(key)) {
         errln!("Warning: this replaces {invalid:?}, which was invalid.");
     }
-    conditions::warn_about_changes(&previous, &limit.gates, overview);
+    conditions::warn_about_changes(&previous, &limit.conditions, overview);
     if output_state(output, overview).is_err() {
         let report = LimitReport::unconfirmed(output, Some(&text));
         return session.printer().print_change(&report, changed);
     }
 
     let is_confirmed = |control: &Control| {
-        control.limit == text || extends_edit(&control.limit, &previous, &limit.gates)
+        control.limit == text || extends_edit(&control.limit, &previous, &limit.conditions)
     };
     let Some(control) = wait_for_report(output, is_confirmed, session).await else {
         return Err(CliError::other(format!(
@@ -245,7 +245,7 @@ async fn confirm(
         ..LimitReport::unconfirmed(output, Some(&control.limit))
     };
     session.printer().print_change(&report, changed)?;
-    for GateStatus { condition, holds } in &control.limits {
+    for RuleConditionStatus { condition, holds } in &control.limits {
         match holds {
             Some(true) => {}
             Some(false) => errln!("Note: {output} is kept off now: '{condition}' is false"),
@@ -257,11 +257,12 @@ async fn confirm(
 
 /// Whether the `reported` limit has the edit from `previous` to `written`, possibly with conditions
 /// that another client has added since.
-fn extends_edit(reported: &str, previous: &[Gate], written: &[Gate]) -> bool {
-    let Ok(Limit { gates }) = Limit::parse(reported) else { return false };
-    let is_dropped = |gate| previous.contains(gate) && !written.contains(gate);
+fn extends_edit(reported: &str, previous: &[RuleCondition], written: &[RuleCondition]) -> bool {
+    let Ok(Limit { conditions }) = Limit::parse(reported) else { return false };
+    let is_dropped = |condition| previous.contains(condition) && !written.contains(condition);
 
-    written.iter().all(|gate| gates.contains(gate)) && !gates.iter().any(is_dropped)
+    written.iter().all(|condition| conditions.contains(condition))
+        && !conditions.iter().any(is_dropped)
 }
 
 /// Deletes the limit, waits for the board, and prints the result.

@@ -53,8 +53,8 @@ pub(super) fn describe_absence(key: &OutputKey) -> String {
 pub(super) fn plan(key: &OutputKey, value: Option<&str>, overview: &Overview) -> CliResult<Plan> {
     overview.plan(key, value.map_or(Edit::Remove, Edit::Put)).map_err(|error| match &error {
         // The command adds to the stored conditions, so its own may be few enough.
-        EditError::Syntax(AutomationError::TooManyGates) if key.part == KeyPart::Limit => {
-            rejected(WiringError::TooManyGates)
+        EditError::Syntax(AutomationError::TooManyConditions) if key.part == KeyPart::Limit => {
+            rejected(WiringError::TooManyConditions)
         }
         EditError::Syntax(error) => CliError::usage(error),
         EditError::Wiring(error @ WiringError::DependsOnMode { .. }) => {

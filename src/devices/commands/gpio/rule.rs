@@ -7,8 +7,8 @@ use serde::Serialize;
 use solder_base::input;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Automation, AutomationStatus, DeviceName, Form, Gate, IfUnknown, KeyPart, Level, OutputKey,
-    Overview, RuleOptions, parse_level,
+    Automation, AutomationStatus, DeviceName, Form, IfUnknown, KeyPart, Level, OutputKey, Overview,
+    RuleCondition, RuleOptions, parse_level,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -58,7 +58,7 @@ impl RuleArgs {
             options.if_unknown = self.if_unknown.unwrap_or(options.if_unknown);
         }
         if !self.phrases.is_empty() {
-            rule.gates = conditions::parse_new(&self.phrases, overview, session).await?;
+            rule.conditions = conditions::parse_new(&self.phrases, overview, session).await?;
         }
         if self.change.pause || self.change.resume {
             rule.is_paused = self.change.pause;
@@ -115,7 +115,7 @@ async fn change(
         Err(error) if args.phrases.is_empty() => return Err(error),
         Err(_) => {
             let form = Form::Named(RuleOptions::default());
-            Automation { form, gates: Vec::new(), is_paused: false }
+            Automation { form, conditions: Vec::new(), is_paused: false }
         }
     };
     args.apply(&mut rule, overview, session).await?;
@@ -153,7 +153,11 @@ impl<'a> ListedRule<'a> {
             output: entry.output,
             name,
             does: entry.value,
-            conditions: rule.iter().flat_map(|rule| &rule.gates).map(Gate::to_string).collect(),
+            conditions: rule
+                .iter()
+                .flat_map(|rule| &rule.conditions)
+                .map(RuleCondition::to_string)
+                .collect(),
             paused: rule.is_some_and(|rule| rule.is_paused),
             orphaned: entry.state.is_none(),
             now: entry.progress(),

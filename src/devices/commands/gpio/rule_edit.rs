@@ -5,7 +5,7 @@ use clap::Args;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Automation, Combine, DeviceName, Form, Gate, OutputKey, Overview, Trigger,
+    Automation, Combine, DeviceName, Form, OutputKey, Overview, RuleCondition, Trigger,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -108,8 +108,8 @@ pub(super) fn stored(key: &OutputKey) -> CliResult<Automation> {
 }
 
 /// Returns the conditions in `key`. A missing or invalid automation has none.
-pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
-    stored(key).map(|automation| automation.gates).unwrap_or_default()
+pub(super) fn stored_conditions(key: &OutputKey) -> Vec<RuleCondition> {
+    stored(key).map(|automation| automation.conditions).unwrap_or_default()
 }
 
 /// Deletes the rule, and prints the result.
@@ -182,7 +182,7 @@ pub(super) async fn write(
     if let (Some(invalid), Err(_)) = (&key.value, stored(key)) {
         errln!("Warning: this replaces {invalid:?}, which was invalid.");
     }
-    conditions::warn_about_changes(&stored_conditions(key), &automation.gates, overview);
+    conditions::warn_about_changes(&stored_conditions(key), &automation.conditions, overview);
     if !automation.is_paused {
         output_key::warn_if_suspect(key, &plan);
     }

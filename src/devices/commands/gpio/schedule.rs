@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use solder_cli::{Session, values};
 use solder_device_logic::{
-    AmbiguousWindow, Automation, AutomationError, Days, Form, Gate, KeyPart, OutputKey, Overview,
-    Test, TimeOfDay, Window,
+    AmbiguousWindow, Automation, AutomationError, Days, Form, KeyPart, OutputKey, Overview,
+    RuleCondition, Test, TimeOfDay, Window,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -132,12 +132,12 @@ async fn update(
 ) -> CliResult {
     let adds_window = window.is_some() && !args.change.remove;
     let mut automation = if args.replace || (adds_window && key.value.is_none()) {
-        Automation { form: Form::Schedule(Vec::new()), gates: Vec::new(), is_paused: false }
+        Automation { form: Form::Schedule(Vec::new()), conditions: Vec::new(), is_paused: false }
     } else {
         rule_edit::stored(key)?
     };
-    // `gates` are the conditions. Even `--replace` keeps them, unless a flag changes them.
-    automation.gates =
+    // Even `--replace` keeps the conditions, unless a flag changes them.
+    automation.conditions =
         args.conditions.apply(rule_edit::stored_conditions(key), overview, session).await?;
 
     if let Some(window) = window
@@ -148,16 +148,16 @@ async fn update(
             return rule_edit::remove(key, overview, session).await;
         }
         if *windows != [window] {
-            require_same_conditions(key, &automation.gates, adds_window.then_some(window))?;
+            require_same_conditions(key, &automation.conditions, adds_window.then_some(window))?;
         }
     }
     rule_edit::write(key, &automation, overview, session).await?;
 
-    if adds_window && !args.conditions.is_given() && !automation.gates.is_empty() {
+    if adds_window && !args.conditions.is_given() && !automation.conditions.is_empty() {
         errln!(
             "Warning: the schedule's conditions also apply to this window: {}. For a window \
              without them, use `solder gpio rule`.",
-            conditions::to_flags(&automation.gates)
+            conditions::to_flags(&automation.conditions)
         );
     }
     rule_edit::note_pause(key, &automation);
@@ -165,10 +165,16 @@ async fn update(
 }
 
 /// A command about one window must not change the conditions of the other windows.
-fn require_same_conditions(key: &OutputKey, gates: &[Gate], added: Option<Window>) -> CliResult {
+fn require_same_conditions(
+    key: &OutputKey,
+    conditions: &[RuleCondition],
+    added: Option<Window>,
+) -> CliResult {
     let stored = rule_edit::stored_conditions(key);
-    let includes = |all: &[Gate], some: &[Gate]| some.iter().all(|gate| all.contains(gate));
-    if includes(&stored, gates) && includes(gates, &stored) {
+    let includes = |all: &[RuleCondition], some: &[RuleCondition]| {
+        some.iter().all(|condition| all.contains(condition))
+    };
+    if includes(&stored, conditions) && includes(conditions, &stored) {
         return Ok(());
     }
 
@@ -178,12 +184,12 @@ fn require_same_conditions(key: &OutputKey, gates: &[Gate], added: Option<Window
          the command without a window"
     );
     if let Some(window) = added {
-        let mut rule_gates = vec![Gate::from(Test::Windows(vec![window]))];
-        rule_gates.extend_from_slice(gates);
+        let mut rule_conditions = vec![RuleCondition::from(Test::Windows(vec![window]))];
+        rule_conditions.extend_from_slice(conditions);
         message += &format!(
             ".\nFor a window with its own conditions, add a rule:\n  {} {}",
             command_for(output, &KeyPart::Rule("NAME".to_owned())),
-            conditions::to_flags(&rule_gates)
+            conditions::to_flags(&rule_conditions)
         );
     }
     Err(CliError::other(message).with_code(ErrorCode::Rejected))

@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Combine, Control, DeviceName, DeviceState, Gate, GateStatus, Health, Opinion, Overview,
-    Priority,
+    Combine, Control, DeviceName, DeviceState, Health, Opinion, Overview, Priority, RuleCondition,
+    RuleConditionStatus,
 };
 use solder_process::CliResult;
 
@@ -175,7 +175,7 @@ impl Explanation<'_> {
     fn limit_conditions(&self) -> Vec<String> {
         match (&self.control, &self.state.limit) {
             (Some(control), _) if !control.limits.is_empty() => {
-                control.limits.iter().map(|gate| self.describe_condition(gate)).collect()
+                control.limits.iter().map(|condition| self.describe_condition(condition)).collect()
             }
             (_, Some(stored)) => {
                 let status = limit::status(self.state);
@@ -185,7 +185,10 @@ impl Explanation<'_> {
         }
     }
 
-    fn describe_condition(&self, GateStatus { condition, holds }: &GateStatus) -> String {
+    fn describe_condition(
+        &self,
+        RuleConditionStatus { condition, holds }: &RuleConditionStatus,
+    ) -> String {
         let truth = holds.map_or("unknown".to_owned(), |holds| holds.to_string());
         match self.reading(condition) {
             Some(reading) => format!("{condition}: {truth} ({reading})"),
@@ -194,13 +197,14 @@ impl Explanation<'_> {
     }
 
     /// The state of each device in a condition, or why its only device has no state.
-    fn reading(&self, condition: &str) -> Option<String> {
-        let gate = Gate::parse(condition).ok()?;
-        if gate.devices().count() > 1 {
-            return Some(conditions::readings(&[gate], self.overview)).filter(|it| !it.is_empty());
+    fn reading(&self, text: &str) -> Option<String> {
+        let condition = RuleCondition::parse(text).ok()?;
+        if condition.devices().count() > 1 {
+            return Some(conditions::readings(&[condition], self.overview))
+                .filter(|it| !it.is_empty());
         }
 
-        let state = self.overview.devices.get(&gate.subject()?.to_string())?;
+        let state = self.overview.devices.get(&condition.subject()?.to_string())?;
         Some(if state.health == Health::Healthy {
             rounded_with_unit(state)
         } else {

@@ -7,7 +7,7 @@ use solder_base::input::write_duration;
 use solder_base::signal::within;
 use solder_cli::Session;
 use solder_device_logic::{
-    Automation, DeviceName, Form, Gate, Health, OutputKey, Overview, TimeOfDay, Window,
+    Automation, DeviceName, Form, Health, OutputKey, Overview, RuleCondition, TimeOfDay, Window,
 };
 
 use super::{output_state, requests, rule_edit};
@@ -48,7 +48,9 @@ pub(super) async fn warn(
 fn windows_of(automation: &Automation) -> Vec<&Window> {
     match &automation.form {
         Form::Schedule(windows) => windows.iter().collect(),
-        Form::Named(_) => automation.gates.iter().filter_map(Gate::windows).flatten().collect(),
+        Form::Named(_) => {
+            automation.conditions.iter().filter_map(RuleCondition::windows).flatten().collect()
+        }
         Form::Wire(_) | Form::Threshold(_) => Vec::new(),
     }
 }

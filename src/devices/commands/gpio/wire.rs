@@ -12,8 +12,8 @@ use clap::Args;
 use solder_base::input;
 use solder_cli::{Session, values};
 use solder_device_logic::{
-    Automation, DeviceName, Form, Gate, Gesture, IfUnknown, KeyPart, Level, OutputKey, Overview,
-    PhraseError, Quantity, Threshold, Trigger, Wire, parse_level,
+    Automation, DeviceName, Form, Gesture, IfUnknown, KeyPart, Level, OutputKey, Overview,
+    PhraseError, Quantity, RuleCondition, Threshold, Trigger, Wire, parse_level,
 };
 use solder_process::{CliError, CliResult};
 
@@ -188,9 +188,9 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
         return rule_edit::set_paused(&key, pause, overview, session).await;
     }
 
-    let gates =
+    let conditions =
         args.conditions.apply(rule_edit::stored_conditions(&key), overview, session).await?;
-    let automation = Automation { form: rule, gates, is_paused: false };
+    let automation = Automation { form: rule, conditions, is_paused: false };
     rule_edit::write(&key, &automation, overview, session).await?;
     print_replaced(&key, &automation, &args);
     rule_edit::note_pause(&key, &automation);
@@ -208,8 +208,10 @@ fn print_replaced(key: &OutputKey, new: &Automation, args: &WireArgs) {
     }
 
     // The user probably wanted two thresholds, such as a day and a night temperature.
-    let is_dropped_window = |gate: &Gate| gate.windows().is_some() && !new.gates.contains(gate);
-    if matches!(old.form, Form::Threshold(_)) && old.gates.iter().any(is_dropped_window) {
+    let is_dropped_window = |condition: &RuleCondition| {
+        condition.windows().is_some() && !new.conditions.contains(condition)
+    };
+    if matches!(old.form, Form::Threshold(_)) && old.conditions.iter().any(is_dropped_window) {
         errln!(
             "A sensor has one threshold for each output. For several times of day, give each a \
              rule with `solder gpio rule`."

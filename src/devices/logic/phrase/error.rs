@@ -1,6 +1,6 @@
 //! Errors in a phrase, and the common ways to write what a condition cannot say.
 
-use super::{Condition, NO_BOARD, Quantity, is_any};
+use super::{Clause, NO_BOARD, Quantity, is_any};
 use crate::action::excerpt;
 use crate::{AmbiguousWindow, AutomationError, DeviceName, TimeOfDay};
 
@@ -90,9 +90,9 @@ fn between(phrase: &str) -> Option<String> {
     Some(format!("{subject} above {low} and {subject} below {high}"))
 }
 
-fn opposite(condition: &str) -> Option<String> {
-    let gate = Condition::with_any_devices(condition).ok()?.gate.opposite()?;
-    Some(gate.to_string().replace(&format!("{NO_BOARD}/"), ""))
+fn opposite(text: &str) -> Option<String> {
+    let condition = Clause::with_any_devices(text).ok()?.condition.opposite()?;
+    Some(condition.to_string().replace(&format!("{NO_BOARD}/"), ""))
 }
 
 fn opposite_advice(opposite: Option<&str>) -> String {

@@ -19,23 +19,24 @@ use solder_base::input;
 pub use self::error::PhraseError;
 pub use self::normalizer::Normalizer;
 pub use self::quantity::Quantity;
-use super::gate::{GATES_MAX, split_timer};
-use super::{AmbiguousWindow, AutomationError, DeviceName, Gate, Overview};
+use super::condition::{CONDITIONS_MAX, split_timer};
+use super::{AmbiguousWindow, AutomationError, DeviceName, Overview, RuleCondition};
 
 /// Stands for the board of a short name, from `parse` until `resolve`.
 const NO_BOARD: &str = ".";
 
 const SEPARATORS: [&str; 4] = [" and ", " while ", "&&", ";"];
 /// Bounds the readings of one text. That leaves room for these words in names and lists of days.
-const SEPARATORS_MAX: usize = 4 * GATES_MAX;
+const SEPARATORS_MAX: usize = 4 * CONDITIONS_MAX;
 
 /// Conditions whose devices have the names that were typed.
 pub struct Phrase {
-    conditions: Vec<Condition>,
+    clauses: Vec<Clause>,
 }
 
-struct Condition {
-    gate: Gate,
+/// One condition of a phrase, with what only its typed form shows.
+struct Clause {
+    condition: RuleCondition,
     /// The numbers that were typed with a unit.
     quantities: Vec<Quantity>,
     ambiguity: Option<AmbiguousWindow>,
@@ -46,29 +47,29 @@ type IsDevice<'a> = &'a dyn Fn(&str) -> bool;
 
 impl Phrase {
     pub fn parse(raw: &str, is_device: IsDevice) -> Result<Phrase, PhraseError> {
-        let mut conditions: Vec<Condition> = Vec::new();
+        let mut clauses: Vec<Clause> = Vec::new();
         let mut text = input::unquote(raw).trim_end_matches(';').to_owned();
-        while conditions.len() < GATES_MAX {
-            let (condition, rest) = parse_first(&text, is_device)?;
-            let next = rest.map(|rest| with_subject(rest, &condition.gate, is_device));
-            conditions.push(condition);
+        while clauses.len() < CONDITIONS_MAX {
+            let (clause, rest) = parse_first(&text, is_device)?;
+            let next = rest.map(|rest| with_subject(rest, &clause.condition, is_device));
+            clauses.push(clause);
 
             match next {
                 Some(next) => text = next,
-                None => return Ok(Phrase { conditions }),
+                None => return Ok(Phrase { clauses }),
             }
         }
-        Err(AutomationError::TooManyGates.into())
+        Err(AutomationError::TooManyConditions.into())
     }
 
     /// Returns the first window in which a time could be am or pm.
     pub fn ambiguity(&self) -> Option<&AmbiguousWindow> {
-        self.conditions.iter().find_map(|condition| condition.ambiguity.as_ref())
+        self.clauses.iter().find_map(|clause| clause.ambiguity.as_ref())
     }
 
     /// The names of its devices, as they were typed.
     pub fn names(&self) -> impl Iterator<Item = String> {
-        self.conditions.iter().flat_map(|condition| condition.gate.devices()).map(typed_name)
+        self.clauses.iter().flat_map(|clause| clause.condition.devices()).map(typed_name)
     }
 
     /// Returns the conditions with the real names of their devices, and checks their units.
@@ -77,22 +78,22 @@ impl Phrase {
         overview: &Overview,
         find_device: impl Fn(&str) -> Result<DeviceName, E>,
         to_error: impl Fn(PhraseError) -> E,
-    ) -> Result<Vec<Gate>, E> {
-        let mut gates = Vec::new();
-        for condition in &self.conditions {
-            let mut gate = condition.gate.clone();
-            for device in gate.devices_mut() {
+    ) -> Result<Vec<RuleCondition>, E> {
+        let mut conditions = Vec::new();
+        for clause in &self.clauses {
+            let mut condition = clause.condition.clone();
+            for device in condition.devices_mut() {
                 *device = find_device(&typed_name(device))?;
             }
 
-            if let Some(device) = gate.subject() {
-                for quantity in &condition.quantities {
+            if let Some(device) = condition.subject() {
+                for quantity in &clause.quantities {
                     quantity.check_unit(device, overview).map_err(&to_error)?;
                 }
             }
-            gates.push(gate);
+            conditions.push(condition);
         }
-        Ok(gates)
+        Ok(conditions)
     }
 }
 
@@ -100,11 +101,11 @@ impl Phrase {
 fn parse_first<'a>(
     text: &'a str,
     is_device: IsDevice,
-) -> Result<(Condition, Option<&'a str>), PhraseError> {
+) -> Result<(Clause, Option<&'a str>), PhraseError> {
     let splits = splits(text);
     for &(first, rest) in splits.iter().rev() {
-        if let Some(condition) = Condition::with_known_devices(first, is_device) {
-            return Ok((condition, rest));
+        if let Some(clause) = Clause::with_known_devices(first, is_device) {
+            return Ok((clause, rest));
         }
     }
 
@@ -112,7 +113,7 @@ fn parse_first<'a>(
     let (first, rest) = splits[0];
     match error::diagnose(first, text) {
         Some(error) => Err(error),
-        None => Ok((Condition::with_any_devices(first)?, rest)),
+        None => Ok((Clause::with_any_devices(first)?, rest)),
     }
 }
 
@@ -143,12 +144,11 @@ fn without_while(text: &str) -> &str {
 }
 
 /// Completes the second half of `temp above 5 and below 30`.
-fn with_subject(text: &str, previous: &Gate, is_device: IsDevice) -> String {
+fn with_subject(text: &str, previous: &RuleCondition, is_device: IsDevice) -> String {
     let lacks_subject = text.starts_with(['<', '>'])
         || text.split_whitespace().next().is_some_and(|word| is_any(word, &["below", "above"]));
-    let is_complete = || {
-        splits(text).iter().any(|(it, _)| Condition::with_known_devices(it, is_device).is_some())
-    };
+    let is_complete =
+        || splits(text).iter().any(|(it, _)| Clause::with_known_devices(it, is_device).is_some());
 
     match previous.comparison() {
         Some(comparison) if lacks_subject && !is_complete() => {
@@ -158,35 +158,38 @@ fn with_subject(text: &str, previous: &Gate, is_device: IsDevice) -> String {
     }
 }
 
-impl Condition {
-    fn with_known_devices(text: &str, is_device: IsDevice) -> Option<Condition> {
+impl Clause {
+    fn with_known_devices(text: &str, is_device: IsDevice) -> Option<Clause> {
         let readings = [(text.to_owned(), Vec::new()), reword(text)];
         readings.into_iter().find_map(|(text, quantities)| {
-            let gates = [Gate::parse(&text), Gate::parse(&mark_short_names(&text))];
-            let is_known = |gate: &Gate| gate.devices().all(|it| is_device(&typed_name(it)));
-            let gate = gates.into_iter().flatten().find(is_known)?;
-            Some(Condition::new(gate, quantities, &text))
+            let conditions =
+                [RuleCondition::parse(&text), RuleCondition::parse(&mark_short_names(&text))];
+            let is_known = |condition: &RuleCondition| {
+                condition.devices().all(|it| is_device(&typed_name(it)))
+            };
+            let condition = conditions.into_iter().flatten().find(is_known)?;
+            Some(Clause::new(condition, quantities, &text))
         })
     }
 
-    fn with_any_devices(text: &str) -> Result<Condition, PhraseError> {
+    fn with_any_devices(text: &str) -> Result<Clause, PhraseError> {
         let (text, quantities) = reword(text);
-        let gate = match Gate::parse(&mark_short_names(&text)) {
-            Err(AutomationError::InvalidGate { .. }) => Gate::parse(&text),
+        let condition = match RuleCondition::parse(&mark_short_names(&text)) {
+            Err(AutomationError::InvalidCondition { .. }) => RuleCondition::parse(&text),
             result => result,
         };
 
-        match (gate, AmbiguousWindow::in_condition(&text)) {
-            (Ok(gate), _) => Ok(Condition::new(gate, quantities, &text)),
+        match (condition, AmbiguousWindow::in_condition(&text)) {
+            (Ok(condition), _) => Ok(Clause::new(condition, quantities, &text)),
             // Literally, `6am to 6` is empty.
             (Err(_), Some(window)) => Err(window.into()),
             (Err(error), None) => Err(error.into()),
         }
     }
 
-    fn new(gate: Gate, quantities: Vec<Quantity>, text: &str) -> Condition {
-        let ambiguity = gate.windows().and_then(|_| AmbiguousWindow::in_condition(text));
-        Condition { gate, quantities, ambiguity }
+    fn new(condition: RuleCondition, quantities: Vec<Quantity>, text: &str) -> Clause {
+        let ambiguity = condition.windows().and_then(|_| AmbiguousWindow::in_condition(text));
+        Clause { condition, quantities, ambiguity }
     }
 }
 
@@ -236,7 +239,7 @@ fn reword_days(text: &str) -> Option<String> {
     let lowercase = text.to_ascii_lowercase();
     let (times, days) = lowercase.split_once(" on ")?;
     let window = format!("{times} on {}", days.replace(" and ", ",").replace(" or ", ","));
-    Gate::parse(&window).ok()?.windows().is_some().then_some(window)
+    RuleCondition::parse(&window).ok()?.windows().is_some().then_some(window)
 }
 
 /// Moves the unit of `20 °C` or `pool/temp + 5°C` to `quantities`.

@@ -7,9 +7,10 @@ use solder_base::input;
 
 use super::{Phrase, PhraseError, without_while};
 use crate::action::excerpt;
-use crate::gate::split_at_while;
+use crate::condition::split_at_while;
 use crate::{
-    AmbiguousWindow, Automation, AutomationError, DeviceName, Gate, KeyPart, Limit, Overview,
+    AmbiguousWindow, Automation, AutomationError, DeviceName, KeyPart, Limit, Overview,
+    RuleCondition,
 };
 
 pub struct Normalizer<'a> {
@@ -22,7 +23,7 @@ pub struct Normalizer<'a> {
 
 /// A value that a board can parse.
 struct Parsed {
-    gates: Vec<Gate>,
+    conditions: Vec<RuleCondition>,
     /// How Solder writes it.
     text: String,
 }
@@ -37,18 +38,18 @@ impl<'a> Normalizer<'a> {
     /// its syntax.
     pub fn normalize(&self, part: &KeyPart, value: &str) -> Result<Option<String>, PhraseError> {
         let literal = Parsed::new(part, value).ok();
-        if literal.as_ref().is_some_and(|literal| self.has_devices(&literal.gates)) {
+        if literal.as_ref().is_some_and(|literal| self.has_devices(&literal.conditions)) {
             return Ok(None);
         }
-        let Some((head, conditions)) = split_conditions(part, value) else { return Ok(None) };
+        let Some((head, phrase_text)) = split_conditions(part, value) else { return Ok(None) };
 
-        let reworded = self.reword(part, head, conditions);
+        let reworded = self.reword(part, head, phrase_text);
         if let Some(literal) = literal {
             // An export may name a missing device whose name looks like a phrase.
             let may_be_export = self.allows_missing && literal.text == value;
             let keeps_literal = match &reworded {
-                Ok((_, parsed)) if parsed.gates == literal.gates => true,
-                Ok((_, parsed)) => may_be_export && !self.has_devices(&parsed.gates),
+                Ok((_, parsed)) if parsed.conditions == literal.conditions => true,
+                Ok((_, parsed)) => may_be_export && !self.has_devices(&parsed.conditions),
                 Err(error) => may_be_export || matches!(error, PhraseError::Syntax(_)),
             };
             if keeps_literal {
@@ -68,18 +69,18 @@ impl<'a> Normalizer<'a> {
         &self,
         part: &KeyPart,
         head: &str,
-        conditions: &str,
+        phrase_text: &str,
     ) -> Result<(Phrase, Parsed), PhraseError> {
-        let phrase = Phrase::parse(conditions, &|name| self.find(name).is_some())?;
+        let phrase = Phrase::parse(phrase_text, &|name| self.find(name).is_some())?;
         let find_device = |name: &str| {
             // A file does not belong to a board, so a name needs its board.
-            let invalid = || AutomationError::InvalidGate { excerpt: excerpt(conditions) };
+            let invalid = || AutomationError::InvalidCondition { excerpt: excerpt(phrase_text) };
             let device = DeviceName::parse(self.find(name).unwrap_or(name));
             device.ok_or_else(|| PhraseError::from(invalid()))
         };
-        let gates = phrase.resolve(self.overview, find_device, |error| error)?;
+        let conditions = phrase.resolve(self.overview, find_device, |error| error)?;
 
-        let parsed = Parsed::new(part, &format!("{head} {}", Limit { gates }))?;
+        let parsed = Parsed::new(part, &format!("{head} {}", Limit { conditions }))?;
         Ok((phrase, parsed))
     }
 
@@ -91,8 +92,8 @@ impl<'a> Normalizer<'a> {
         }
     }
 
-    fn has_devices(&self, gates: &[Gate]) -> bool {
-        let mut devices = gates.iter().flat_map(Gate::devices);
+    fn has_devices(&self, conditions: &[RuleCondition]) -> bool {
+        let mut devices = conditions.iter().flat_map(RuleCondition::devices);
         devices.all(|device| self.overview.devices.contains_key(&device.to_string()))
     }
 }
@@ -101,21 +102,21 @@ impl Parsed {
     fn new(part: &KeyPart, value: &str) -> Result<Parsed, AutomationError> {
         if *part == KeyPart::Limit {
             let limit = Limit::parse(value)?;
-            return Ok(Parsed { text: limit.to_string(), gates: limit.gates });
+            return Ok(Parsed { text: limit.to_string(), conditions: limit.conditions });
         }
         let automation = Automation::parse(part, value)?;
-        Ok(Parsed { text: automation.to_string(), gates: automation.gates })
+        Ok(Parsed { text: automation.to_string(), conditions: automation.conditions })
     }
 }
 
 /// Splits a value around its first `while`. Returns `None` if it has no conditions.
 fn split_conditions<'a>(part: &KeyPart, value: &'a str) -> Option<(&'a str, &'a str)> {
     let text = input::unquote(value);
-    let conditions = without_while(text);
+    let phrase_text = without_while(text);
     match part {
         _ if text.is_empty() => None,
-        KeyPart::Limit => Some(("", conditions)),
-        KeyPart::Rule(_) if conditions != text => Some(("", conditions)),
+        KeyPart::Limit => Some(("", phrase_text)),
+        KeyPart::Rule(_) if phrase_text != text => Some(("", phrase_text)),
         _ => split_at_while(text).filter(|_| part.is_automation()),
     }
 }

@@ -261,7 +261,9 @@ impl DeviceRegistry {
     /// is certain to be missing.
     fn diagnose(&self, error: WiringError) -> Result<(), BrokenAutomation> {
         let input = match error {
-            WiringError::InputIsFreeLine(input) | WiringError::GateWithoutDevice(input) => input,
+            WiringError::InputIsFreeLine(input) | WiringError::ConditionWithoutDevice(input) => {
+                input
+            }
             error => return Err(BrokenAutomation::Miswired(error)),
         };
         if !self.is_missing(&input) {
@@ -302,7 +304,7 @@ fn unknown_condition(control: &Control, is_momentary: bool) -> Option<String> {
     let rules = control.row(Priority::Rules)?;
     let is_needed = is_momentary || Level::parse(&rules.level).is_some_and(Level::is_on);
 
-    let unknown = control.limits.iter().find(|gate| gate.holds.is_none())?;
+    let unknown = control.limits.iter().find(|status| status.holds.is_none())?;
     is_needed.then(|| unknown.condition.clone())
 }
 

@@ -16,7 +16,7 @@ use std::ops::RangeInclusive;
 
 use solder_base::input;
 
-use crate::gate::{split_at_while, split_window};
+use crate::condition::{split_at_while, split_window};
 use crate::schedule::{DAY_S, HOUR_S, NOON_S};
 use crate::{Days, TimeOfDay};
 

@@ -12,8 +12,8 @@ mod windows;
 pub use self::am_pm::AmbiguousWindow;
 use super::wiring::Inventory;
 use super::{
-    Automation, Bound, Comparison, Days, Gate, IfUnknown, KeyPart, Limit, Number, Overview, Rule,
-    Test, Window,
+    Automation, Bound, Comparison, Days, IfUnknown, KeyPart, Limit, Number, Overview, Rule,
+    RuleCondition, Test, Window,
 };
 
 /// A hysteresis wider than this is unusual, so a number after `until` was not meant as an offset.
@@ -26,15 +26,15 @@ pub enum Suspicion {
     AmbiguousWindow(Box<AmbiguousWindow>),
     /// As in `roof/temp above pool/temp + 5 until 2`.
     #[error(
-        "'{gate}' is ambiguous, because the number after `until` could be a value or an offset"
+        "'{condition}' is ambiguous, because the number after `until` could be a value or an offset"
     )]
-    BareUntil { gate: Gate, likely: Gate },
+    BareUntil { condition: RuleCondition, likely: RuleCondition },
     /// `ranges` describes the virtual numbers in the condition.
-    #[error("'{gate}' can never be true, because {ranges}")]
-    OutOfRange { gate: Gate, ranges: String },
+    #[error("'{condition}' can never be true, because {ranges}")]
+    OutOfRange { condition: RuleCondition, ranges: String },
     /// Without any one of these conditions, the others can be true.
     #[error("{} can never be true at the same time", quote_all(.0))]
-    Contradiction(Vec<Gate>),
+    Contradiction(Vec<RuleCondition>),
 }
 
 impl Suspicion {
@@ -48,24 +48,30 @@ impl Suspicion {
         if let Some(window) = AmbiguousWindow::in_value(value) {
             return Some(window.into());
         }
-        Suspicion::of_gates(&rule.gates, inventory).filter(|it| !it.may_be_intended(&rule))
+        Suspicion::of_conditions(&rule.conditions, inventory)
+            .filter(|it| !it.may_be_intended(&rule))
     }
 
-    pub(super) fn of_gates(gates: &[Gate], inventory: &dyn Inventory) -> Option<Suspicion> {
-        gates.iter().find_map(bare_until).or_else(|| never_true(gates, inventory))
-    }
-
-    /// Like `of_gates`, but ignores what was already wrong with the `stored` conditions.
-    pub(super) fn of_edit(
-        stored: &[Gate],
-        gates: &[Gate],
+    pub(super) fn of_conditions(
+        conditions: &[RuleCondition],
         inventory: &dyn Inventory,
     ) -> Option<Suspicion> {
-        let (kept, added): (Vec<Gate>, Vec<Gate>) =
-            gates.iter().cloned().partition(|gate| stored.iter().any(|old| is_kept(gate, old)));
+        conditions.iter().find_map(bare_until).or_else(|| never_true(conditions, inventory))
+    }
+
+    /// Like `of_conditions`, but ignores what was already wrong with the `stored` conditions.
+    pub(super) fn of_edit(
+        stored: &[RuleCondition],
+        conditions: &[RuleCondition],
+        inventory: &dyn Inventory,
+    ) -> Option<Suspicion> {
+        let (kept, added): (Vec<RuleCondition>, Vec<RuleCondition>) = conditions
+            .iter()
+            .cloned()
+            .partition(|condition| stored.iter().any(|old| is_kept(condition, old)));
 
         let was_never_true = never_true(&kept, inventory).is_some();
-        let checked = if was_never_true { &added } else { gates };
+        let checked = if was_never_true { &added } else { conditions };
         added.iter().find_map(bare_until).or_else(|| never_true(checked, inventory))
     }
 
@@ -74,7 +80,9 @@ impl Suspicion {
     pub(super) fn may_be_intended(&self, rule: &Rule) -> bool {
         let needs_device = match self {
             Suspicion::OutOfRange { .. } => true,
-            Suspicion::Contradiction(gates) => gates.iter().all(|gate| gate.windows().is_none()),
+            Suspicion::Contradiction(conditions) => {
+                conditions.iter().all(|condition| condition.windows().is_none())
+            }
             Suspicion::AmbiguousWindow(_) | Suspicion::BareUntil { .. } => false,
         };
         needs_device && rule.options.if_unknown == IfUnknown::On
@@ -108,8 +116,8 @@ impl Suspicion {
         format!("{self}. {advice}")
     }
 
-    /// Returns the conditions of the limit that was probably meant instead of the one with `gates`.
-    pub fn corrected_limit(&self, gates: &[Gate]) -> Option<Vec<Gate>> {
+    /// Returns the conditions that a limit was probably meant to have instead of these.
+    pub fn corrected_limit(&self, conditions: &[RuleCondition]) -> Option<Vec<RuleCondition>> {
         let Suspicion::Contradiction(conflicting) = self else { return None };
         let [first, second] = conflicting.as_slice() else { return None };
 
@@ -121,7 +129,8 @@ impl Suspicion {
             (Test::Windows(left), Test::Windows(right)) => either_window(left, right)?,
             _ => return None,
         };
-        let others = gates.iter().filter(|gate| !conflicting.contains(gate)).cloned();
+        let others =
+            conditions.iter().filter(|condition| !conflicting.contains(condition)).cloned();
         Some(others.chain(replacements).collect())
     }
 }
@@ -140,17 +149,17 @@ impl Overview {
 
     /// Splits contradictory conditions into alternatives, each of which can be true. Returns `None`
     /// if a condition has a problem of its own.
-    pub fn alternatives(&self, gates: &[Gate]) -> Option<Vec<Vec<Gate>>> {
-        let conflicting = match Suspicion::of_gates(gates, self) {
-            None => return Some(vec![gates.to_vec()]),
+    pub fn alternatives(&self, conditions: &[RuleCondition]) -> Option<Vec<Vec<RuleCondition>>> {
+        let conflicting = match Suspicion::of_conditions(conditions, self) {
+            None => return Some(vec![conditions.to_vec()]),
             Some(Suspicion::Contradiction(conflicting)) => conflicting,
             Some(_) => return None,
         };
 
         let mut alternatives = Vec::new();
         for chosen in &conflicting {
-            let mut remaining = gates.to_vec();
-            remaining.retain(|gate| gate == chosen || !conflicting.contains(gate));
+            let mut remaining = conditions.to_vec();
+            remaining.retain(|condition| condition == chosen || !conflicting.contains(condition));
             for alternative in self.alternatives(&remaining)? {
                 if !alternatives.contains(&alternative) {
                     alternatives.push(alternative);
@@ -164,23 +173,23 @@ impl Overview {
 /// Returns everything that must be true for the automation or limit in a key to act.
 pub(super) fn as_rule(part: &KeyPart, value: &str) -> Option<Rule> {
     if *part == KeyPart::Limit {
-        return Some(Rule { gates: Limit::parse(value).ok()?.gates, ..Rule::default() });
+        return Some(Rule { conditions: Limit::parse(value).ok()?.conditions, ..Rule::default() });
     }
 
     let automation = Automation::parse(part, value).ok().filter(|_| part.is_automation())?;
-    automation.to_rule(part).or(Some(Rule { gates: automation.gates, ..Rule::default() }))
+    automation.to_rule(part).or(Some(Rule { conditions: automation.conditions, ..Rule::default() }))
 }
 
 /// A schedule that only loses windows gains no new condition.
-fn is_kept(gate: &Gate, stored: &Gate) -> bool {
-    match gate.windows().zip(stored.windows()) {
+fn is_kept(condition: &RuleCondition, stored: &RuleCondition) -> bool {
+    match condition.windows().zip(stored.windows()) {
         Some((windows, stored)) => windows.iter().all(|window| stored.contains(window)),
-        None => gate == stored,
+        None => condition == stored,
     }
 }
 
-fn bare_until(gate: &Gate) -> Option<Suspicion> {
-    let comparison = gate.comparison()?;
+fn bare_until(condition: &RuleCondition) -> Option<Suspicion> {
+    let comparison = condition.comparison()?;
     let Comparison { start, end, .. } = comparison;
     if start.device.is_none() || end.device.is_some() {
         return None;
@@ -197,41 +206,48 @@ fn bare_until(gate: &Gate) -> Option<Suspicion> {
 
     let end = Bound { number, ..start.clone() };
     let test = Test::Value(Box::new(Comparison { end, ..comparison.clone() }));
-    Some(Suspicion::BareUntil { gate: gate.clone(), likely: Gate { test, timer: gate.timer } })
+    Some(Suspicion::BareUntil {
+        condition: condition.clone(),
+        likely: RuleCondition { test, timer: condition.timer },
+    })
 }
 
-fn never_true(gates: &[Gate], inventory: &dyn Inventory) -> Option<Suspicion> {
-    let conflicting = smallest_conflict(gates, windows::can_be_open)
-        .or_else(|| smallest_conflict(gates, |gates| values::can_be_true(gates, inventory)))?;
+fn never_true(conditions: &[RuleCondition], inventory: &dyn Inventory) -> Option<Suspicion> {
+    let conflicting = smallest_conflict(conditions, windows::can_be_open).or_else(|| {
+        smallest_conflict(conditions, |conditions| values::can_be_true(conditions, inventory))
+    })?;
 
     match conflicting.as_slice() {
-        [gate] => {
-            let ranges = describe_ranges(gate, inventory)?;
-            Some(Suspicion::OutOfRange { gate: (*gate).clone(), ranges })
+        [condition] => {
+            let ranges = describe_ranges(condition, inventory)?;
+            Some(Suspicion::OutOfRange { condition: (*condition).clone(), ranges })
         }
         _ => Some(Suspicion::Contradiction(conflicting.into_iter().cloned().collect())),
     }
 }
 
 /// If the conditions cannot be true together, leaves out each that makes no difference to that.
-fn smallest_conflict(gates: &[Gate], can_be_true: impl Fn(&[&Gate]) -> bool) -> Option<Vec<&Gate>> {
-    let mut conflicting: Vec<&Gate> = gates.iter().collect();
+fn smallest_conflict(
+    conditions: &[RuleCondition],
+    can_be_true: impl Fn(&[&RuleCondition]) -> bool,
+) -> Option<Vec<&RuleCondition>> {
+    let mut conflicting: Vec<&RuleCondition> = conditions.iter().collect();
     if can_be_true(&conflicting) {
         return None;
     }
 
     for index in (0..conflicting.len()).rev() {
-        let gate = conflicting.remove(index);
+        let condition = conflicting.remove(index);
         if can_be_true(&conflicting) {
-            conflicting.insert(index, gate);
+            conflicting.insert(index, condition);
         }
     }
     Some(conflicting)
 }
 
-fn describe_ranges(gate: &Gate, inventory: &dyn Inventory) -> Option<String> {
+fn describe_ranges(condition: &RuleCondition, inventory: &dyn Inventory) -> Option<String> {
     let mut ranges = Vec::new();
-    for device in gate.devices() {
+    for device in condition.devices() {
         let Some(range) = inventory.range(device) else { continue };
         let (Number(min), Number(max)) = (range.min, range.max);
         ranges.push(format!("{device} goes from {min} to {max}"));
@@ -242,7 +258,7 @@ fn describe_ranges(gate: &Gate, inventory: &dyn Inventory) -> Option<String> {
 
 /// Returns conditions that are true together while either of two separate windows is open. Each
 /// leaves out one of the two pauses between the windows.
-fn either_window(first: &[Window], second: &[Window]) -> Option<Vec<Gate>> {
+fn either_window(first: &[Window], second: &[Window]) -> Option<Vec<RuleCondition>> {
     let ([first], [second]) = (first, second) else { return None };
     if [first, second].iter().any(|window| window.days != Days::ALL || window.needs_location()) {
         return None;
@@ -251,11 +267,12 @@ fn either_window(first: &[Window], second: &[Window]) -> Option<Vec<Gate>> {
     // Windows that touch have no pause on that side.
     let spans = [(first.from, second.to), (second.from, first.to)];
     let windows = spans.into_iter().filter_map(|(from, to)| Window::new(from, to, Days::ALL).ok());
-    let gates: Vec<Gate> = windows.map(|window| Test::Windows(vec![window]).into()).collect();
-    (!gates.is_empty()).then_some(gates)
+    let conditions: Vec<RuleCondition> =
+        windows.map(|window| Test::Windows(vec![window]).into()).collect();
+    (!conditions.is_empty()).then_some(conditions)
 }
 
-fn quote_all(gates: &[Gate]) -> String {
-    let quoted: Vec<String> = gates.iter().map(|gate| format!("'{gate}'")).collect();
+fn quote_all(conditions: &[RuleCondition]) -> String {
+    let quoted: Vec<String> = conditions.iter().map(|condition| format!("'{condition}'")).collect();
     quoted.join(" and ")
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::wiring::Inventory;
-use crate::{Bound, Comparison, DeviceName, Gate, GateTimer, Test};
+use crate::{Bound, Comparison, ConditionTimer, DeviceName, RuleCondition, Test};
 
 /// Numbers are whole multiples of a billionth here, so that sums of offsets are exact.
 const STEPS_PER_UNIT: f64 = 1e9;
@@ -28,12 +28,13 @@ struct Needs<'a> {
     start: Inequality<'a>,
     /// Hold as long as the test is true.
     lasting: Vec<Inequality<'a>>,
-    timer: Option<GateTimer>,
+    timer: Option<ConditionTimer>,
 }
 
 /// Ignores windows.
-pub(super) fn can_be_true(gates: &[&Gate], inventory: &dyn Inventory) -> bool {
-    let tests: Vec<Needs> = gates.iter().filter_map(|gate| Needs::of(gate, inventory)).collect();
+pub(super) fn can_be_true(conditions: &[&RuleCondition], inventory: &dyn Inventory) -> bool {
+    let tests: Vec<Needs> =
+        conditions.iter().filter_map(|condition| Needs::of(condition, inventory)).collect();
 
     let current = tests.iter().filter(|test| test.within().is_none());
     if !can_hold_together(current.collect()) {
@@ -43,7 +44,8 @@ pub(super) fn can_be_true(gates: &[&Gate], inventory: &dyn Inventory) -> bool {
     // A test with `within` was true a while ago. Only tests with a long enough `for` were true then.
     tests.iter().all(|past| {
         let Some(age) = past.within() else { return true };
-        let older = |test: &&Needs| matches!(test.timer, Some(GateTimer::For(time)) if time >= age);
+        let older =
+            |test: &&Needs| matches!(test.timer, Some(ConditionTimer::For(time)) if time >= age);
         can_hold_together(tests.iter().filter(older).chain([past]).collect())
     })
 }
@@ -80,8 +82,8 @@ fn has_solution<'a>(inequalities: impl Iterator<Item = &'a Inequality<'a>> + Clo
 }
 
 impl<'a> Needs<'a> {
-    fn of(gate: &'a Gate, inventory: &dyn Inventory) -> Option<Needs<'a>> {
-        let (start, lasting) = match &gate.test {
+    fn of(condition: &'a RuleCondition, inventory: &dyn Inventory) -> Option<Needs<'a>> {
+        let (start, lasting) = match &condition.test {
             Test::Level { device, is_on } => {
                 let state = || Inequality::passes(device, !is_on, None, 0);
                 (state(), vec![state()])
@@ -93,17 +95,17 @@ impl<'a> Needs<'a> {
                     Inequality::passes(device, *is_below, bound.device.as_ref(), offset)
                 };
 
-                let mut lasting = ranges(gate, inventory);
+                let mut lasting = ranges(condition, inventory);
                 lasting.extend(gap(comparison, inventory).map(|gap| passes(end, parts(gap))));
                 (passes(start, 0), lasting)
             }
             Test::Windows(_) => return None,
         };
-        Some(Needs { start, lasting, timer: gate.timer })
+        Some(Needs { start, lasting, timer: condition.timer })
     }
 
     fn within(&self) -> Option<Duration> {
-        if let Some(GateTimer::Within(time)) = self.timer { Some(time) } else { None }
+        if let Some(ConditionTimer::Within(time)) = self.timer { Some(time) } else { None }
     }
 }
 
@@ -124,9 +126,9 @@ impl<'a> Inequality<'a> {
 }
 
 /// Keeps each virtual number of the condition inside its range.
-fn ranges<'a>(gate: &'a Gate, inventory: &dyn Inventory) -> Vec<Inequality<'a>> {
+fn ranges<'a>(condition: &'a RuleCondition, inventory: &dyn Inventory) -> Vec<Inequality<'a>> {
     let mut inequalities = Vec::new();
-    for device in gate.devices() {
+    for device in condition.devices() {
         let Some(range) = inventory.range(device) else { continue };
         inequalities.push(Inequality { left: Some(device), right: None, max: parts(range.max.0) });
         inequalities.push(Inequality { left: None, right: Some(device), max: -parts(range.min.0) });

@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 
 use crate::schedule::{DAY_S, HOUR_S, NOON_S};
-use crate::{Gate, TimeOfDay, Window};
+use crate::{RuleCondition, TimeOfDay, Window};
 
 /// Solar noon on the clock. It is inside this range wherever the board has its local time zone.
 const SOLAR_NOON_S: RangeInclusive<i64> = 10 * HOUR_S..=16 * HOUR_S;
@@ -30,9 +30,10 @@ struct Occurrence {
 }
 
 /// Ignores states and comparisons.
-pub(super) fn can_be_open(gates: &[&Gate]) -> bool {
-    let conditions: Vec<&[Window]> = gates.iter().filter_map(|gate| gate.windows()).collect();
-    conditions.len() < 2 || can_overlap(&conditions, &mut Vec::new())
+pub(super) fn can_be_open(conditions: &[&RuleCondition]) -> bool {
+    let windows: Vec<&[Window]> =
+        conditions.iter().filter_map(|condition| condition.windows()).collect();
+    windows.len() < 2 || can_overlap(&windows, &mut Vec::new())
 }
 
 /// Looks for an occurrence of each condition that overlaps all `chosen` occurrences. Intervals that

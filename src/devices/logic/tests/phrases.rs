@@ -13,9 +13,10 @@ fn read(text: &str) -> Result<String, PhraseError> {
     if let Some(window) = phrase.ambiguity() {
         return Err(window.clone().into());
     }
-    let gates = phrase.resolve(&overview, |name| Ok(device(&full_name(name))), |error| error)?;
+    let conditions =
+        phrase.resolve(&overview, |name| Ok(device(&full_name(name))), |error| error)?;
 
-    let limit = Limit { gates };
+    let limit = Limit { conditions };
     assert_eq!(Limit::parse(&limit.to_string()).as_ref(), Ok(&limit));
     Ok(limit.to_string().replace("house/", "").replacen("while ", "", 1))
 }

@@ -8,14 +8,17 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::house;
-use crate::{Bound, Calendar, Gate, GateTimer, Limit, Location, Overview, Suspicion, Test, Window};
+use crate::{
+    Bound, Calendar, ConditionTimer, Limit, Location, Overview, RuleCondition, Suspicion, Test,
+    Window,
+};
 
-fn gates(text: &str) -> Vec<Gate> {
-    Limit::parse(&text.replace('@', "house/")).expect(text).gates
+fn conditions(text: &str) -> Vec<RuleCondition> {
+    Limit::parse(&text.replace('@', "house/")).expect(text).conditions
 }
 
-fn is_never_true(gates: &[Gate], overview: &Overview) -> bool {
-    let suspicion = Suspicion::of_gates(gates, overview);
+fn is_never_true(conditions: &[RuleCondition], overview: &Overview) -> bool {
+    let suspicion = Suspicion::of_conditions(conditions, overview);
     matches!(suspicion, Some(Suspicion::Contradiction(_) | Suspicion::OutOfRange { .. }))
 }
 
@@ -41,7 +44,7 @@ fn finds_conditions_that_can_never_be_true() {
         "@target below 2 until 3 within 1m",
         "@temp below @target; @temp above 5",
     ] {
-        assert!(is_never_true(&gates(text), &house()), "{text}");
+        assert!(is_never_true(&conditions(text), &house()), "{text}");
     }
 
     for text in [
@@ -56,7 +59,7 @@ fn finds_conditions_that_can_never_be_true() {
         "@temp below @gone; @temp above @gone + 9",
         "@target above 3.9",
     ] {
-        assert_eq!(Suspicion::of_gates(&gates(text), &house()), None, "{text}");
+        assert_eq!(Suspicion::of_conditions(&conditions(text), &house()), None, "{text}");
     }
 }
 
@@ -67,17 +70,17 @@ fn suggests_an_offset_for_a_bare_until() {
         ("@roof above @temp until 2 for 1m", "@roof above @temp until @temp - 2 for 1m"),
         ("@temp below @target until 22", "@temp below @target until @target + 1"),
     ] {
-        let suspicion = Suspicion::of_gates(&gates(text), &house());
+        let suspicion = Suspicion::of_conditions(&conditions(text), &house());
         let Some(Suspicion::BareUntil { likely, .. }) = suspicion else { panic!("{text}") };
-        assert_eq!([likely], *gates(expected));
+        assert_eq!([likely], *conditions(expected));
     }
 }
 
 #[test]
 fn splits_contradictory_conditions_into_alternatives() {
-    let alternatives = house().alternatives(&gates("1 to 2; @door on; 3 to 4; 5 to 6"));
+    let alternatives = house().alternatives(&conditions("1 to 2; @door on; 3 to 4; 5 to 6"));
 
-    let expected = ["1 to 2; @door on", "@door on; 5 to 6", "@door on; 3 to 4"].map(gates);
+    let expected = ["1 to 2; @door on", "@door on; 5 to 6", "@door on; 3 to 4"].map(conditions);
     assert_eq!(alternatives.unwrap(), expected);
 }
 
@@ -135,9 +138,10 @@ fn verdicts_on_windows_match_the_calendar() {
         let uses_sun = rng.bool();
         let windows: Vec<_> =
             (0..rng.u8(2..=3)).map(|_| random_window(&mut rng, uses_sun)).collect();
-        let gates: Vec<Gate> = windows.iter().map(|it| Test::Windows(vec![*it]).into()).collect();
+        let conditions: Vec<RuleCondition> =
+            windows.iter().map(|it| Test::Windows(vec![*it]).into()).collect();
 
-        if is_never_true(&gates, &overview) {
+        if is_never_true(&conditions, &overview) {
             for calendar in &calendars {
                 for first_day in ["2026-03-25", "2026-06-18", "2026-10-21", "2026-12-18"] {
                     assert!(!are_ever_open(&windows, calendar, first_day), "{windows:?}");
@@ -193,27 +197,29 @@ fn evaluate(test: &Test, [temp, roof, target]: [f64; 3], is_door_on: bool) -> (b
 
 /// Tries every sequence of values, one per second. A test's state is the number of seconds for
 /// which it has been true or, if negative, false.
-fn are_ever_true(gates: &[Gate]) -> bool {
+fn are_ever_true(conditions: &[RuleCondition]) -> bool {
     let quarters = |min: i8, max: i8| (4 * min..=4 * max).map(|it| f64::from(it) / 4.0);
     let mut inputs = BTreeSet::new();
     for (temp, roof) in quarters(-2, 8).flat_map(|a| quarters(-2, 8).map(move |b| (a, b))) {
         for (target, door) in quarters(2, 4).flat_map(|target| [(target, true), (target, false)]) {
             let result = |index| {
-                gates.get(index).map(|it: &Gate| evaluate(&it.test, [temp, roof, target], door))
+                conditions
+                    .get(index)
+                    .map(|it: &RuleCondition| evaluate(&it.test, [temp, roof, target], door))
             };
             inputs.insert([0, 1, 2].map(result));
         }
     }
 
-    let is_true = |(gate, age): (&Gate, &i64)| match gate.timer {
+    let is_true = |(condition, age): (&RuleCondition, &i64)| match condition.timer {
         None => *age > 0,
-        Some(GateTimer::For(time)) => *age > time.as_secs() as i64,
-        Some(GateTimer::Within(time)) => *age >= -(time.as_secs() as i64),
+        Some(ConditionTimer::For(time)) => *age > time.as_secs() as i64,
+        Some(ConditionTimer::Within(time)) => *age >= -(time.as_secs() as i64),
     };
     let mut seen = BTreeSet::new();
-    let mut unvisited = vec![vec![-3; gates.len()]];
+    let mut unvisited = vec![vec![-3; conditions.len()]];
     while let Some(ages) = unvisited.pop() {
-        if gates.iter().zip(&ages).all(is_true) {
+        if conditions.iter().zip(&ages).all(is_true) {
             return true;
         }
 
@@ -238,13 +244,13 @@ fn verdicts_on_values_match_a_search_of_all_sequences() {
     let mut rejected = 0;
     for _ in 0..400 {
         let tests: Vec<String> = (0..rng.u8(1..=3)).map(|_| random_test(&mut rng)).collect();
-        let gates = gates(&tests.join(";"));
+        let conditions = conditions(&tests.join(";"));
 
-        if is_never_true(&gates, &overview) {
-            assert!(!are_ever_true(&gates), "{tests:?}");
+        if is_never_true(&conditions, &overview) {
+            assert!(!are_ever_true(&conditions), "{tests:?}");
             rejected += 1;
-        } else if gates.iter().all(|gate| gate.timer.is_none()) {
-            assert!(are_ever_true(&gates), "{tests:?}");
+        } else if conditions.iter().all(|condition| condition.timer.is_none()) {
+            assert!(are_ever_true(&conditions), "{tests:?}");
         }
     }
     assert!(rejected > 20, "{rejected}");

@@ -2,7 +2,7 @@
 
 use super::device;
 use crate::{
-    Automation, AutomationError, DeviceName, Gate, KeyPart, Limit, TimeOfDay, inputs_of,
+    Automation, AutomationError, DeviceName, KeyPart, Limit, RuleCondition, TimeOfDay, inputs_of,
     rename_in_conditions,
 };
 
@@ -39,9 +39,9 @@ fn parses_all_forms_of_conditions() {
         ("22:00-06:00 on mon-fri", "22:00 to 06:00 on mon-fri"),
         ("sunset-30m - sunrise-1h", "sunset-30m to sunrise-1h"),
     ] {
-        let gate = Gate::parse(text).expect(text);
-        assert_eq!(gate.to_string(), expected);
-        assert_eq!(Gate::parse(expected), Ok(gate));
+        let condition = RuleCondition::parse(text).expect(text);
+        assert_eq!(condition.to_string(), expected);
+        assert_eq!(RuleCondition::parse(expected), Ok(condition));
     }
 }
 
@@ -63,14 +63,16 @@ fn explains_invalid_conditions() {
         ("06:00 to 07:00 for 5m", "a window cannot have"),
         ("25:00 to 03:00", "not a time of day"),
     ] {
-        let message = Gate::parse(text).expect_err(text).to_string();
+        let message = RuleCondition::parse(text).expect_err(text).to_string();
         assert!(message.contains(expected), "{text}: {message}");
     }
 }
 
 #[test]
 fn upper_and_lower_bounds_are_different_subjects() {
-    let same = |left, right| Gate::parse(left).unwrap().same_subject(&Gate::parse(right).unwrap());
+    let same = |left, right| {
+        RuleCondition::parse(left).unwrap().same_subject(&RuleCondition::parse(right).unwrap())
+    };
 
     assert!(same("a/b below 5", "a/b below 9"));
     assert!(same("a/b on", "a/b off"));

@@ -120,7 +120,7 @@ pub(super) fn obstacle(report: &Report) -> Option<Obstacle> {
     let row = control.row(control.decided_by)?;
     let (by, detail, may_be_transient) = match control.decided_by {
         Priority::Limit => {
-            let is_false = control.limits.iter().any(|gate| gate.holds == Some(false));
+            let is_false = control.limits.iter().any(|status| status.holds == Some(false));
             ("a limit", unmet_conditions(control).unwrap_or_else(|| row.reason.clone()), !is_false)
         }
         Priority::Override => (row.by.as_str(), "manual override".to_owned(), false),
@@ -134,8 +134,8 @@ pub(super) fn obstacle(report: &Report) -> Option<Obstacle> {
 /// Names the conditions of the limit that are false, or else those that are unknown.
 fn unmet_conditions(control: &Control) -> Option<String> {
     let list = |holds| {
-        let gates = control.limits.iter().filter(|gate| gate.holds == holds);
-        let conditions: Vec<&str> = gates.map(|gate| gate.condition.as_str()).collect();
+        let statuses = control.limits.iter().filter(|status| status.holds == holds);
+        let conditions: Vec<&str> = statuses.map(|status| status.condition.as_str()).collect();
         (!conditions.is_empty()).then(|| conditions.join(" and "))
     };
 

@@ -46,7 +46,7 @@ impl From<WiringError> for CheckError {
         match error {
             WiringError::InputIsFreeLine(device)
             | WiringError::OutputIsFreeLine(device)
-            | WiringError::GateWithoutDevice(device) => CheckError::MissingDevice(device),
+            | WiringError::ConditionWithoutDevice(device) => CheckError::MissingDevice(device),
             error => CheckError::Wiring(error),
         }
     }

@@ -1,6 +1,6 @@
 //! Compares two limits of an output. If in doubt, a limit counts as weaker.
 
-use solder_device_logic::{Gate, Limit, Test, TimeOfDay, Window};
+use solder_device_logic::{Limit, RuleCondition, Test, TimeOfDay, Window};
 
 /// Whether `limit` keeps the output off whenever `other` does. `None` is no limit.
 pub(super) fn is_as_strict(limit: Option<&[u8]>, other: Option<&[u8]>) -> bool {
@@ -12,14 +12,17 @@ pub(super) fn is_as_strict(limit: Option<&[u8]>, other: Option<&[u8]>) -> bool {
     let Ok(limit) = parse(limit) else { return true };
     let Ok(other) = parse(other) else { return false };
 
-    other.gates.iter().all(|required| limit.gates.iter().any(|gate| implies(gate, required)))
+    other
+        .conditions
+        .iter()
+        .all(|required| limit.conditions.iter().any(|condition| implies(condition, required)))
 }
 
-/// Whether `other` is true whenever `gate` is.
-fn implies(gate: &Gate, other: &Gate) -> bool {
-    match (&gate.test, &other.test) {
-        _ if gate == other => true,
-        _ if !gate.same_subject(other) || gate.timer != other.timer => false,
+/// Whether `other` is true whenever `condition` is.
+fn implies(condition: &RuleCondition, other: &RuleCondition) -> bool {
+    match (&condition.test, &other.test) {
+        _ if condition == other => true,
+        _ if !condition.same_subject(other) || condition.timer != other.timer => false,
         (Test::Value(comparison), Test::Value(other)) => {
             let Some((start, end)) = comparison.fixed_bounds() else { return false };
             let Some((other_start, other_end)) = other.fixed_bounds() else { return false };

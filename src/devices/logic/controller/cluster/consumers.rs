@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::controller::common::Urgency;
-use crate::{Automation, Comparison, DeviceName, Form, Gate, KeyPart, KeyRow, Limit};
+use crate::{Automation, Comparison, DeviceName, Form, KeyPart, KeyRow, Limit, RuleCondition};
 
 /// An output, and the key of one of its automations or of its limit.
 type Consumer = (DeviceName, KeyPart);
@@ -39,14 +39,15 @@ impl Consumers {
 
         let consumer = Arc::new(consumer);
         let (_, part) = &*consumer;
-        let (gates, has_gesture) = parse(part, &String::from_utf8_lossy(value));
-        let devices = part.input().into_iter().chain(gates.iter().flat_map(Gate::devices));
+        let (conditions, has_gesture) = parse(part, &String::from_utf8_lossy(value));
+        let devices =
+            part.input().into_iter().chain(conditions.iter().flat_map(RuleCondition::devices));
         let tracked: BTreeSet<&DeviceName> = devices.filter(|it| is_tracked(it)).collect();
         let inputs: Box<[_]> = tracked.into_iter().map(|input| self.share(input)).collect();
 
         for input in &inputs {
             let gestures = has_gesture && part.input() == Some(input.as_ref());
-            let needs = Needs { gestures, bounds: bounds_of(input, part, &gates).into() };
+            let needs = Needs { gestures, bounds: bounds_of(input, part, &conditions).into() };
             self.by_input.entry(input.clone()).or_default().insert(consumer.clone(), needs);
         }
         if !inputs.is_empty() {
@@ -117,22 +118,29 @@ impl Consumers {
 }
 
 /// Returns the conditions in a key, and whether it is a wire that needs gestures.
-fn parse(part: &KeyPart, value: &str) -> (Vec<Gate>, bool) {
+fn parse(part: &KeyPart, value: &str) -> (Vec<RuleCondition>, bool) {
     if *part == KeyPart::Limit {
-        return (Limit::parse(value).map(|limit| limit.gates).unwrap_or_default(), false);
+        return (Limit::parse(value).map(|limit| limit.conditions).unwrap_or_default(), false);
     }
 
     let Ok(automation) = Automation::parse(part, value) else { return (Vec::new(), false) };
     let has_gesture =
         matches!(automation.form, Form::Wire(wire) if wire.gesture.counter_index().is_some());
-    let gates = automation.to_rule(part).map_or(automation.gates, |rule| rule.gates);
-    (gates, has_gesture && !automation.is_paused)
+    let conditions = automation.to_rule(part).map_or(automation.conditions, |rule| rule.conditions);
+    (conditions, has_gesture && !automation.is_paused)
 }
 
 /// Returns the values with which a limit or an automation compares a sensor.
-fn bounds_of(sensor: &DeviceName, part: &KeyPart, gates: &[Gate]) -> Vec<Option<f64>> {
+fn bounds_of(
+    sensor: &DeviceName,
+    part: &KeyPart,
+    conditions: &[RuleCondition],
+) -> Vec<Option<f64>> {
     let mut bounds = Vec::new();
-    let comparisons = gates.iter().filter(|gate| gate.reads(sensor)).filter_map(Gate::comparison);
+    let comparisons = conditions
+        .iter()
+        .filter(|condition| condition.reads(sensor))
+        .filter_map(RuleCondition::comparison);
     for fixed in comparisons.map(Comparison::fixed_bounds) {
         match (part, fixed) {
             (_, Some((start, end))) => bounds.extend([Some(start), Some(end)]),

@@ -15,7 +15,7 @@ pub(crate) enum Note {
     #[display("{_0} is out of date")]
     StaleInput(DeviceName),
     #[display("{device} is {level}")]
-    GateClosed { device: DeviceName, level: Level },
+    WrongLevel { device: DeviceName, level: Level },
     #[display("{_0} is too high")]
     TooHigh(DeviceName),
     #[display("{_0} is too low")]

@@ -4,7 +4,7 @@ use super::readings::Readings;
 use crate::Window;
 use crate::controller::common::{Deadlines, MAX_EVENT_AGE, Note};
 
-/// When the windows of a gate change next.
+/// When the windows of a condition change next.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WindowPlan {
     is_open: bool,

@@ -49,7 +49,7 @@ impl Output {
             decided_by: decision.priority,
             rows: rows.into_iter().flatten().collect(),
             limit: limit.unwrap_or_default().to_owned(),
-            limits: self.limit.gates().statuses(),
+            limits: self.limit.conditions().statuses(),
             blocked: self.blocked(&sources),
             needs_clock: self.has_window() && matches!(clock, WallClock::Untrusted),
             provisional: self.is_provisional(),
@@ -164,8 +164,8 @@ impl Output {
     }
 
     fn limit_row(&self, cause: &Cause) -> Opinion {
-        let reason = match self.limit.gates().obstacle() {
-            Some((gate, _)) => format!("a limit needs {gate}"),
+        let reason = match self.limit.conditions().obstacle() {
+            Some((condition, _)) => format!("a limit needs {condition}"),
             None if self.limit.is_unreadable() => "its limit cannot be read".to_owned(),
             None => cause.description(),
         };

@@ -1,4 +1,4 @@
-//! Enforces the limit of an output. A limit is *tripped* unless all its conditions (`gates`) are
+//! Enforces the limit of an output. A limit is *tripped* unless all its conditions are
 //! known to be true, and then it keeps the output off. `bugs` enables deliberate faults for tests.
 //!
 //! A limit that the board cannot read counts as tripped. So if the guard file is damaged, outputs
@@ -11,14 +11,14 @@ use solder_base::types::Bug;
 
 use super::Output;
 use crate::controller::common::{Cause, Deadlines, Note};
-use crate::controller::conditions::{Gates, Owner, Readings, Truth};
+use crate::controller::conditions::{ConditionList, Owner, Readings, Truth};
 use crate::{DeviceName, Failure, Limit, Outcome, Trust};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LimitState {
     /// The value of the key `limit`. `None`: the output has no limit.
     text: Option<String>,
-    gates: Gates,
+    conditions: ConditionList,
     /// The result when the output last acted on it.
     applied: Truth,
     /// A client has changed the limit while the board was running.
@@ -29,7 +29,7 @@ impl LimitState {
     /// Tells whether only the first readings for an edit are missing. The output is off meanwhile,
     /// but continues as before if the conditions turn out to hold.
     fn is_loading(&self) -> bool {
-        self.is_edited && self.gates.is_only_unread()
+        self.is_edited && self.conditions.is_only_unread()
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -37,16 +37,16 @@ impl LimitState {
     }
 
     pub(super) fn is_unreadable(&self) -> bool {
-        self.exists() && self.gates.is_empty()
+        self.exists() && self.conditions.is_empty()
     }
 
     fn truth(&self) -> Truth {
-        if self.is_unreadable() { Truth::Unknown } else { self.gates.truth() }
+        if self.is_unreadable() { Truth::Unknown } else { self.conditions.truth() }
     }
 
     /// Why a command fails while the limit is tripped.
     pub(super) fn failure(&self, inputs: &Readings) -> Failure {
-        let Some((gate, note)) = self.gates.obstacle() else {
+        let Some((condition, note)) = self.conditions.obstacle() else {
             let state = "the limit cannot be read. Set it again with `solder gpio limit`";
             return Failure::Limited {
                 condition: "valid conditions".to_owned(),
@@ -56,22 +56,23 @@ impl LimitState {
         };
 
         // A reading explains nothing if another device is unknown, or if only a time is missing.
-        let is_current = gate.devices().all(|device| inputs.trust(device) == Trust::Current);
-        let device =
-            gate.subject().filter(|_| is_current && !matches!(note, Note::NotLongEnough { .. }));
+        let is_current = condition.devices().all(|device| inputs.trust(device) == Trust::Current);
+        let device = condition
+            .subject()
+            .filter(|_| is_current && !matches!(note, Note::NotLongEnough { .. }));
         let state = match device.and_then(|device| Some((device, inputs.reading(device)?))) {
             Some((device, reading)) => format!("{device} is {reading}"),
             None => note.to_string(),
         };
-        Failure::Limited { condition: gate.to_string(), state, summary: note.to_string() }
+        Failure::Limited { condition: condition.to_string(), state, summary: note.to_string() }
     }
 
     pub(super) fn text(&self) -> Option<&str> {
         self.text.as_deref()
     }
 
-    pub(super) fn gates(&self) -> &Gates {
-        &self.gates
+    pub(super) fn conditions(&self) -> &ConditionList {
+        &self.conditions
     }
 }
 
@@ -92,7 +93,7 @@ impl Output {
 
     pub(super) fn evaluate_limit(&mut self, inputs: &Readings, timer: &mut Deadlines) {
         let owner = Owner::Limit { is_output_on: self.driver.may_be_on() };
-        self.limit.gates.evaluate(inputs, owner, timer);
+        self.limit.conditions.evaluate(inputs, owner, timer);
     }
 
     /// Evaluates the limit. While it is tripped, no manual "on" is left to return to later.
@@ -125,7 +126,7 @@ impl Output {
         let previous = std::mem::replace(&mut self.limit.applied, truth);
 
         if truth == Truth::True && previous != Truth::True {
-            let is_late = self.limit.exists() && self.limit.gates.is_late();
+            let is_late = self.limit.exists() && self.limit.conditions.is_late();
             self.resume_rules(now, previous == Truth::False && !is_late);
         }
     }
@@ -135,7 +136,7 @@ impl Output {
     }
 
     pub(crate) fn limit_inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        self.limit.gates.devices()
+        self.limit.conditions.devices()
     }
 
     /// Applies the value of the key `limit`. `is_edited`: a client has just changed it.
@@ -145,14 +146,14 @@ impl Output {
         }
 
         let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
-        self.limit.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
+        self.limit.conditions.replace(&limit.map(|limit| limit.conditions).unwrap_or_default());
         self.limit.text = text;
         self.limit.is_edited = is_edited;
     }
 
     /// Marks the conditions on these devices, which depend on this output.
     pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
-        self.limit.gates.mark_cycles(dependents);
+        self.limit.conditions.mark_cycles(dependents);
         self.rules.mark_cycles(dependents);
     }
 }

@@ -13,7 +13,7 @@ use super::Output;
 use crate::controller::common::Deadlines;
 use crate::controller::conditions::{Readings, WallClock};
 use crate::controller::rules::StoredAutomations;
-use crate::{Calendar, Gate, KeyPart, Window};
+use crate::{Calendar, KeyPart, RuleCondition, Window};
 
 /// The history covers a week.
 const OUTAGE_MAX_S: i64 = 7 * 86_400;
@@ -95,8 +95,12 @@ impl WindowWatch {
         self.rules.clear();
         for (part, automation) in stored.active().iter().chain(stored.paused()) {
             let Some(rule) = automation.to_rule(part) else { continue };
-            let conditions: Vec<_> =
-                rule.gates.iter().filter_map(Gate::windows).map(<[Window]>::to_vec).collect();
+            let conditions: Vec<_> = rule
+                .conditions
+                .iter()
+                .filter_map(RuleCondition::windows)
+                .map(<[Window]>::to_vec)
+                .collect();
 
             let is_paused = automation.is_paused;
             if is_paused || !conditions.is_empty() {
@@ -209,10 +213,10 @@ impl Output {
 
     /// The first false condition of a rule, other than a window.
     fn false_condition(&self, part: &KeyPart) -> Option<String> {
-        let gates = self.rules.get(part)?.gates();
-        let mut statuses = gates.iter().zip(gates.statuses());
-        let (_, status) =
-            statuses.find(|(gate, it)| gate.windows().is_none() && it.holds == Some(false))?;
+        let conditions = self.rules.get(part)?.conditions();
+        let mut statuses = conditions.iter().zip(conditions.statuses());
+        let (_, status) = statuses
+            .find(|(condition, it)| condition.windows().is_none() && it.holds == Some(false))?;
         Some(status.condition)
     }
 }

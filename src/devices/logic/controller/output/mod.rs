@@ -119,7 +119,7 @@ impl Output {
 
     /// The devices that its automations and its limit read.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        self.rules.inputs().chain(self.limit.gates().devices())
+        self.rules.inputs().chain(self.limit.conditions().devices())
     }
 
     /// The devices that the wire in this key and the limit read.
@@ -128,11 +128,11 @@ impl Output {
         part: &'a KeyPart,
     ) -> impl Iterator<Item = &'a DeviceName> {
         let wire = self.rules.get(part);
-        wire.into_iter().flat_map(|wire| wire.inputs(part)).chain(self.limit.gates().devices())
+        wire.into_iter().flat_map(|wire| wire.inputs(part)).chain(self.limit.conditions().devices())
     }
 
     pub(crate) fn has_window(&self) -> bool {
-        self.rules.has_window() || self.limit.gates().has_window()
+        self.rules.has_window() || self.limit.conditions().has_window()
     }
 
     pub(crate) fn uses_clock(&self) -> bool {

@@ -18,12 +18,13 @@ impl Output {
 
         let is_suspended = self.is_stopping || self.is_retired() || self.is_in_failsafe();
         let is_held = self.sources().restart_hold.is_some();
-        let hides_alarm = self.rules.has_raised_alarm() && self.limit.gates().is_provisional();
+        let hides_alarm = self.rules.has_raised_alarm() && self.limit.conditions().is_provisional();
         if is_suspended || is_held || self.limit.is_unreadable() || (hides_alarm && follows_rules) {
             return Trust::Unknown;
         }
 
-        let limit = (self.limit.gates().trust(), self.limit.gates().truth() == Truth::False);
+        let limit =
+            (self.limit.conditions().trust(), self.limit.conditions().truth() == Truth::False);
         let request = if follows_rules {
             (self.rules.trust(), !self.rules.wants_on())
         } else {

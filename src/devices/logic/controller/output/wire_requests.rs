@@ -27,7 +27,7 @@ impl Output {
         let request = self.rules.observe(now, part, observation, timing, inputs);
         let Some(member) = self.rules.get(part) else { return };
         let cause = member.cause(part);
-        let may_switch_on = member.gates().trust().may_switch_on();
+        let may_switch_on = member.conditions().trust().may_switch_on();
 
         match request {
             Some(WireRequest::Level(level, origin)) => {

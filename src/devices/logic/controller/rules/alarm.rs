@@ -5,7 +5,7 @@
 //! times count as elapsed, until one of its conditions is known to be false.
 
 use super::RuleSet;
-use crate::controller::conditions::{Gates, Truth};
+use crate::controller::conditions::{ConditionList, Truth};
 use crate::controller::saved::SavedState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,10 +37,10 @@ impl Alarm {
     }
 
     /// Follows an evaluation of the rule.
-    pub(super) fn update(&mut self, gates: &Gates, wants_on: bool) {
-        if gates.truth_so_far() == Truth::False {
+    pub(super) fn update(&mut self, conditions: &ConditionList, wants_on: bool) {
+        if conditions.truth_so_far() == Truth::False {
             *self = Alarm::Clear;
-        } else if wants_on && gates.truth() != Truth::Unread {
+        } else if wants_on && conditions.truth() != Truth::Unread {
             *self = Alarm::Raised;
         }
     }

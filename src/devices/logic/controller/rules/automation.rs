@@ -1,4 +1,4 @@
-//! One running automation of an output: its conditions (`gates`) and its runner.
+//! One running automation of an output: its conditions and its runner.
 //!
 //! An automation is a rule, which wants a level now, or a *button*, which only gives commands.
 
@@ -9,11 +9,12 @@ use super::alarm::Alarm;
 use super::legacy::{WireRequest, WireRunner, translate};
 use super::rule_runner::{Progress, RuleRunner};
 use crate::controller::common::{Cause, Deadlines, Note, Observation, Origin, Timing};
-use crate::controller::conditions::{Gates, Owner, Readings, Truth, WallClock};
+use crate::controller::conditions::{ConditionList, Owner, Readings, Truth, WallClock};
 use crate::controller::driver::DriverState;
 use crate::controller::saved::SavedState;
 use crate::{
-    Automation, DeviceName, Form, Gate, GateTimer, IfUnknown, KeyPart, Level, Trigger, Trust,
+    Automation, ConditionTimer, DeviceName, Form, IfUnknown, KeyPart, Level, RuleCondition,
+    Trigger, Trust,
 };
 
 /// A rule's new level. A new press counts too, even if the level stays the same.
@@ -35,7 +36,7 @@ enum Runner {
 #[derive(Clone, Debug)]
 pub(crate) struct RunningAutomation {
     form: Form,
-    gates: Gates,
+    conditions: ConditionList,
     runner: Runner,
     /// The trust in its level, which follows from the trust in its inputs.
     trust: Trust,
@@ -50,18 +51,18 @@ impl RunningAutomation {
         definition: &Automation,
         is_requested: bool,
     ) -> RunningAutomation {
-        let mut gates = Gates::default();
+        let mut conditions = ConditionList::default();
         let runner = if let Form::Wire(wire) = definition.form {
-            gates.replace(&definition.gates);
-            Runner::Wire(WireRunner::new(wire, gates.truth()))
+            conditions.replace(&definition.conditions);
+            Runner::Wire(WireRunner::new(wire, conditions.truth()))
         } else {
-            let (settings, conditions) = translate(part, definition).expect("it is no wire");
-            gates.replace(&conditions);
+            let (settings, translated) = translate(part, definition).expect("it is no wire");
+            conditions.replace(&translated);
             Runner::Rule(RuleRunner::new(settings, is_requested))
         };
         RunningAutomation {
             form: definition.form.clone(),
-            gates,
+            conditions,
             runner,
             trust: Trust::Unread,
             alarm: None,
@@ -71,16 +72,17 @@ impl RunningAutomation {
     /// Applies an edit. The rule keeps its level until it has been evaluated again.
     pub(super) fn edit(&mut self, part: &KeyPart, definition: &Automation, is_requested: bool) {
         // A raised alarm has not waited for a time that the edit introduces.
-        let has_new_time = !for_times(&definition.gates).eq(for_times(self.written_gates()));
+        let has_new_time =
+            !for_times(&definition.conditions).eq(for_times(self.written_conditions()));
         let alarm = self.alarm.map(|alarm| if has_new_time { Alarm::Clear } else { alarm });
 
         match (&mut self.runner, &definition.form, translate(part, definition)) {
             (Runner::Wire(runner), Form::Wire(wire), _) => {
                 runner.edit(*wire);
-                self.gates.replace(&definition.gates);
+                self.conditions.replace(&definition.conditions);
             }
             (Runner::Rule(runner), form, Some((settings, conditions))) => {
-                self.gates.replace(&conditions);
+                self.conditions.replace(&conditions);
                 runner.edit(settings, *form != self.form, is_requested);
             }
             _ => *self = RunningAutomation::new(part, definition, is_requested),
@@ -96,15 +98,16 @@ impl RunningAutomation {
             return;
         }
 
-        let was_true = self.gates.was_first_true();
-        let gates = self.written_gates().cloned().collect();
-        self.edit(part, &Automation { form: self.form.clone(), gates, is_paused: false }, false);
-        self.gates.set_first_hysteresis(was_true);
+        let was_true = self.conditions.was_first_true();
+        let conditions = self.written_conditions().cloned().collect();
+        let definition = Automation { form: self.form.clone(), conditions, is_paused: false };
+        self.edit(part, &definition, false);
+        self.conditions.set_first_hysteresis(was_true);
     }
 
     /// Tells whether it can change to "on" after a restart without any change of its inputs.
     pub(crate) fn starts_by_timer(&self) -> bool {
-        for_times(self.gates.iter()).next().is_some()
+        for_times(self.conditions.iter()).next().is_some()
     }
 
     pub(super) fn alarm_mut(&mut self) -> &mut Option<Alarm> {
@@ -115,9 +118,9 @@ impl RunningAutomation {
         self.alarm.is_some_and(Alarm::is_raised)
     }
 
-    fn evaluate_gates(&mut self, inputs: &Readings, timer: &mut Deadlines) -> Truth {
+    fn evaluate_conditions(&mut self, inputs: &Readings, timer: &mut Deadlines) -> Truth {
         let if_counting = self.alarm.map_or(Truth::False, Alarm::if_counting);
-        self.gates.evaluate(inputs, Owner::Rule { if_counting }, timer)
+        self.conditions.evaluate(inputs, Owner::Rule { if_counting }, timer)
     }
 
     pub(super) fn wire(&self) -> Option<&WireRunner> {
@@ -129,7 +132,7 @@ impl RunningAutomation {
     }
 
     pub(crate) fn is_value_rule(&self) -> bool {
-        matches!(&self.runner, Runner::Rule(runner) if runner.is_value_rule(&self.gates))
+        matches!(&self.runner, Runner::Rule(runner) if runner.is_value_rule(&self.conditions))
     }
 
     pub(crate) fn hold_time(&self) -> Option<Duration> {
@@ -138,7 +141,8 @@ impl RunningAutomation {
 
     /// The wire, if it follows its input without conditions.
     pub(crate) fn plain_follow_wire(&self) -> Option<&WireRunner> {
-        self.wire().filter(|runner| runner.trigger() == Trigger::Follow && self.gates.is_empty())
+        self.wire()
+            .filter(|runner| runner.trigger() == Trigger::Follow && self.conditions.is_empty())
     }
 
     /// Tells whether its "on" must end when Solder stops. Only a plain wire from an input is like
@@ -167,7 +171,7 @@ impl RunningAutomation {
     /// a condition do not wait.
     pub(super) fn min_on(&self) -> Duration {
         match &self.runner {
-            Runner::Rule(runner) if runner.was_known() && self.gates.are_others_true() => {
+            Runner::Rule(runner) if runner.was_known() && self.conditions.are_others_true() => {
                 runner.settings().min_on
             }
             _ => Duration::ZERO,
@@ -190,7 +194,7 @@ impl RunningAutomation {
         }
     }
 
-    /// Evaluates the gates and the rule, and adds the results to `changes`.
+    /// Evaluates the conditions and the rule, and adds the results to `changes`.
     pub(crate) fn poll(
         &mut self,
         part: &KeyPart,
@@ -199,35 +203,35 @@ impl RunningAutomation {
         timer: &mut Deadlines,
         changes: &mut Vec<RuleChange>,
     ) {
-        let previous = self.gates.truth();
-        let truth = self.evaluate_gates(inputs, timer);
-        let is_late = self.gates.is_late();
+        let previous = self.conditions.truth();
+        let truth = self.evaluate_conditions(inputs, timer);
+        let is_late = self.conditions.is_late();
         let change = |(level, origin)| RuleChange { part: part.clone(), level, origin };
 
         match &mut self.runner {
             Runner::Wire(runner) => {
-                changes.extend(runner.set_gate(timer.now(), truth, is_late).map(change));
+                changes.extend(runner.set_conditions(timer.now(), truth, is_late).map(change));
                 changes.extend(std::iter::from_fn(|| runner.poll(timer)).map(change));
             }
             Runner::Rule(runner) => {
                 if is_late && truth != previous {
                     runner.mark_late();
                 }
-                changes.extend(runner.poll(&self.gates, inputs, driver, timer).map(change));
+                changes.extend(runner.poll(&self.conditions, inputs, driver, timer).map(change));
             }
         }
         self.update_trust(part, inputs);
 
         let wants_on = self.wants_on();
         if let Some(alarm) = &mut self.alarm {
-            alarm.update(&self.gates, wants_on);
+            alarm.update(&self.conditions, wants_on);
         }
     }
 
     pub(crate) fn update_trust(&mut self, part: &KeyPart, inputs: &Readings) {
-        self.trust = self.gates.trust();
+        self.trust = self.conditions.trust();
         if let Some((runner, input)) = self.wire().zip(part.input()) {
-            let conditions = (self.trust, self.gates.truth() == Truth::False);
+            let conditions = (self.trust, self.conditions.truth() == Truth::False);
             self.trust = Trust::of_terms([(inputs.trust(input), runner.is_released()), conditions]);
         }
 
@@ -254,7 +258,7 @@ impl RunningAutomation {
     /// from before the restart, and its inputs must be current.
     pub(crate) fn may_switch_on(&self) -> bool {
         match &self.runner {
-            _ if self.gates.truth() == Truth::Unread => false,
+            _ if self.conditions.truth() == Truth::Unread => false,
             _ if matches!(self.trust, Trust::Overdue | Trust::Stale | Trust::Unknown) => false,
             Runner::Wire(runner) => !runner.awaits_input(),
             Runner::Rule(runner) => runner.progress().wants.is_some(),
@@ -266,15 +270,16 @@ impl RunningAutomation {
             Runner::Rule(runner) => runner.progress().clone(),
             Runner::Wire(runner) => {
                 let unknown_input = part.input().filter(|_| runner.is_input_unknown());
-                let note = self.gates.note().or(unknown_input.cloned().map(Note::UnknownInput));
+                let note =
+                    self.conditions.note().or(unknown_input.cloned().map(Note::UnknownInput));
                 Progress { wants: runner.last_level(), until: String::new(), note }
             }
         };
 
         if progress.note.is_none() && matches!(self.trust, Trust::Overdue | Trust::Stale) {
-            let gate_note = self.gates.note().filter(|_| self.wire().is_some());
+            let condition_note = self.conditions.note().filter(|_| self.wire().is_some());
             let input = self.inputs(part).next();
-            progress.note = gate_note.or(input.cloned().map(Note::StaleInput));
+            progress.note = condition_note.or(input.cloned().map(Note::StaleInput));
         }
         progress
     }
@@ -294,7 +299,7 @@ impl RunningAutomation {
     /// the state after `interrupt`.
     pub(crate) fn save(&self, part: &KeyPart, is_source: bool, saved: &mut SavedState) {
         let id = part.automation_id();
-        self.gates.save(&id, &mut saved.gates);
+        self.conditions.save(&id, &mut saved.conditions);
         if self.is_raised() {
             saved.raised.insert(id.clone());
         }
@@ -304,21 +309,21 @@ impl RunningAutomation {
             saved.set_rule_level(&id, if is_interrupted { Level::OFF } else { level });
         }
         if let Runner::Rule(runner) = &self.runner {
-            runner.save(&id, &self.gates, saved);
+            runner.save(&id, &self.conditions, saved);
         }
     }
 
     /// Continues from the state before a restart. `resumes`: the output resumes its level.
     pub(crate) fn restore(&mut self, part: &KeyPart, saved: &SavedState, resumes: bool) {
         let id = part.automation_id();
-        self.gates.restore(&id, &saved.gates);
+        self.conditions.restore(&id, &saved.conditions);
         if let Some(alarm) = &mut self.alarm {
             alarm.restore(&id, saved);
         }
 
         match &mut self.runner {
             Runner::Wire(runner) => runner.restore(&id, saved, resumes),
-            Runner::Rule(runner) => runner.restore(&id, saved, resumes, &mut self.gates),
+            Runner::Rule(runner) => runner.restore(&id, saved, resumes, &mut self.conditions),
         }
     }
 
@@ -327,23 +332,23 @@ impl RunningAutomation {
     }
 
     pub(super) fn has_definition(&self, definition: &Automation) -> bool {
-        self.form == definition.form && self.written_gates().eq(&definition.gates)
+        self.form == definition.form && self.written_conditions().eq(&definition.conditions)
     }
 
     /// The conditions after `while`.
-    fn written_gates(&self) -> impl Iterator<Item = &Gate> {
+    fn written_conditions(&self) -> impl Iterator<Item = &RuleCondition> {
         let has_main_condition =
             matches!(&self.runner, Runner::Rule(runner) if runner.settings().has_main_condition);
-        self.gates.iter().skip(has_main_condition.into())
+        self.conditions.iter().skip(has_main_condition.into())
     }
 
     /// The devices that it reads, if it is stored in this key.
     pub(crate) fn inputs<'a>(&'a self, part: &'a KeyPart) -> impl Iterator<Item = &'a DeviceName> {
-        part.input().into_iter().chain(self.written_gates().flat_map(Gate::devices))
+        part.input().into_iter().chain(self.written_conditions().flat_map(RuleCondition::devices))
     }
 
-    pub(crate) fn gates(&self) -> &Gates {
-        &self.gates
+    pub(crate) fn conditions(&self) -> &ConditionList {
+        &self.conditions
     }
 
     pub(crate) fn trust(&self) -> Trust {
@@ -371,16 +376,16 @@ impl RunningAutomation {
     }
 
     pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
-        self.gates.mark_cycles(dependents);
+        self.conditions.mark_cycles(dependents);
     }
 
     /// Tells whether a change to "on" may pulse a momentary output, and records that pulse.
     pub(crate) fn claim_pulse(&mut self, now: Duration, origin: Origin, clock: &WallClock) -> bool {
         // A press has its own age, so only its conditions need to be current.
-        let trust = if origin == Origin::Live { self.gates.trust() } else { self.trust };
+        let trust = if origin == Origin::Live { self.conditions.trust() } else { self.trust };
         match &mut self.runner {
             _ if !trust.may_switch_on() => false,
-            Runner::Rule(runner) => runner.claim_pulse(now, &self.gates, clock),
+            Runner::Rule(runner) => runner.claim_pulse(now, &self.conditions, clock),
             Runner::Wire(_) => true,
         }
     }
@@ -395,18 +400,20 @@ impl RunningAutomation {
         inputs: &Readings,
     ) -> Option<WireRequest> {
         self.wire()?;
-        let gate = self.evaluate_gates(inputs, &mut Deadlines::new(now));
+        let truth = self.evaluate_conditions(inputs, &mut Deadlines::new(now));
         let Runner::Wire(runner) = &mut self.runner else { return None };
-        let request = runner.observe(now, observation, timing, gate);
+        let request = runner.observe(now, observation, timing, truth);
         self.update_trust(part, inputs);
         request
     }
 }
 
 /// The time of each `for` in these conditions.
-fn for_times<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> impl Iterator<Item = Duration> {
-    gates.into_iter().filter_map(|gate| match gate.timer {
-        Some(GateTimer::For(time)) => Some(time),
+fn for_times<'a>(
+    conditions: impl IntoIterator<Item = &'a RuleCondition>,
+) -> impl Iterator<Item = Duration> {
+    conditions.into_iter().filter_map(|condition| match condition.timer {
+        Some(ConditionTimer::For(time)) => Some(time),
         _ => None,
     })
 }

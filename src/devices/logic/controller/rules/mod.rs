@@ -118,14 +118,14 @@ impl RuleSet {
 
     /// See `Control::provisional`.
     pub(crate) fn is_provisional(&self) -> bool {
-        !self.wants_on() && self.iter().any(|(_, rule)| rule.gates().is_provisional())
+        !self.wants_on() && self.iter().any(|(_, rule)| rule.conditions().is_provisional())
     }
 
     /// The Unix time at which the first named rule will start, or at which all rules that want "on"
     /// now will have ended. `None` if the windows of named rules do not decide that.
     pub(crate) fn next_window_change_s(&self) -> Option<i64> {
         let change_s = |(part, rule): (&KeyPart, &RunningAutomation)| {
-            part.rule_name().and(rule.gates().next_window_change_s())
+            part.rule_name().and(rule.conditions().next_window_change_s())
         };
         if !self.wants_on() {
             return self.iter().filter_map(change_s).min();
@@ -154,7 +154,7 @@ impl RuleSet {
     }
 
     pub(crate) fn has_window(&self) -> bool {
-        self.members.values().any(|member| member.gates().has_window())
+        self.members.values().any(|member| member.conditions().has_window())
     }
 
     pub(crate) fn level(&self) -> Option<Level> {

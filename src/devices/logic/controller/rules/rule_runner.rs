@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::controller::common::{Deadlines, Note, Origin};
-use crate::controller::conditions::{Gates, Readings, Truth, WallClock};
+use crate::controller::conditions::{ConditionList, Readings, Truth, WallClock};
 use crate::controller::driver::DriverState;
 use crate::controller::saved::SavedState;
 use crate::{Comparison, Days, IfUnknown, Level, Rule, RuleOptions, TimeOfDay, Window};
@@ -25,8 +25,8 @@ pub(crate) struct Progress {
     pub(crate) note: Option<Note>,
 }
 
-/// A [`Rule`] without its conditions, which its [`Gates`] own. A named rule has none of the flags,
-/// which `legacy::translate` sets.
+/// A [`Rule`] without its conditions, which its [`ConditionList`] owns. A named rule has none of
+/// the flags, which `legacy::translate` sets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RuleSettings {
     pub(super) options: RuleOptions,
@@ -96,8 +96,9 @@ impl RuleRunner {
     }
 
     /// Tells whether the rule regulates a value, as a thermostat does.
-    pub(super) fn is_value_rule(&self, gates: &Gates) -> bool {
-        !self.settings.follows_windows && gates.iter().any(|gate| gate.comparison().is_some())
+    pub(super) fn is_value_rule(&self, conditions: &ConditionList) -> bool {
+        !self.settings.follows_windows
+            && conditions.iter().any(|condition| condition.comparison().is_some())
     }
 
     /// Applies an edit. `is_new_form`: more than the conditions after `while` has changed.
@@ -124,25 +125,25 @@ impl RuleRunner {
         id: &str,
         saved: &SavedState,
         resumes: bool,
-        gates: &mut Gates,
+        conditions: &mut ConditionList,
     ) {
         *self = RuleRunner::new(self.settings, false);
         self.pulsed_until_s = saved.pulsed_until;
 
         let level = saved.rule_level(id);
         if self.settings.saves_hysteresis_as_level {
-            gates.set_first_hysteresis(level == Some(Level::ON));
+            conditions.set_first_hysteresis(level == Some(Level::ON));
         }
-        if resumes && !self.is_value_rule(gates) {
+        if resumes && !self.is_value_rule(conditions) {
             self.last_level = level.map(|level| if saved.timed { Level::OFF } else { level });
             self.next_change_s = saved.until.filter(|_| self.settings.follows_windows);
         }
     }
 
-    pub(super) fn save(&self, id: &str, gates: &Gates, saved: &mut SavedState) {
+    pub(super) fn save(&self, id: &str, conditions: &ConditionList, saved: &mut SavedState) {
         saved.pulsed_until = saved.pulsed_until.max(self.pulsed_until_s);
         if self.settings.saves_hysteresis_as_level {
-            saved.set_rule_level(id, gates.was_first_true().into());
+            saved.set_rule_level(id, conditions.was_first_true().into());
         }
         if self.settings.follows_windows {
             saved.until = self.next_change_s;
@@ -151,8 +152,13 @@ impl RuleRunner {
 
     /// Records a pulse of a momentary output. Returns false if the clock alone triggers the rule,
     /// and the open window has had its pulse already.
-    pub(super) fn claim_pulse(&mut self, now: Duration, gates: &Gates, clock: &WallClock) -> bool {
-        let Some(windows) = self.pulse_windows(gates) else { return true };
+    pub(super) fn claim_pulse(
+        &mut self,
+        now: Duration,
+        conditions: &ConditionList,
+        clock: &WallClock,
+    ) -> bool {
+        let Some(windows) = self.pulse_windows(conditions) else { return true };
         let Some((calendar, now_s)) = clock.calendar().zip(clock.unix_s(now)) else { return false };
         let window_end = |windows| calendar.window_end(windows, now_s);
         let Some(end_s) = window_end(windows).or_else(|| window_end(&[ONE_DAY])) else {
@@ -167,35 +173,35 @@ impl RuleRunner {
         true
     }
 
-    fn pulse_windows<'a>(&self, gates: &'a Gates) -> Option<&'a [Window]> {
-        let reads_devices = gates.iter().any(|gate| gate.subject().is_some());
-        gates.first().windows().filter(|_| self.settings.follows_windows || !reads_devices)
+    fn pulse_windows<'a>(&self, conditions: &'a ConditionList) -> Option<&'a [Window]> {
+        let reads_devices = conditions.iter().any(|condition| condition.subject().is_some());
+        conditions.first().windows().filter(|_| self.settings.follows_windows || !reads_devices)
     }
 
     /// Returns the level, if it has changed. Does nothing until its inputs have been read.
     pub(super) fn poll(
         &mut self,
-        gates: &Gates,
+        conditions: &ConditionList,
         inputs: &Readings,
         driver: &DriverState,
         timer: &mut Deadlines,
     ) -> Option<(Level, Origin)> {
-        let truth = gates.truth_so_far();
+        let truth = conditions.truth_so_far();
         let wants_on =
-            truth == Truth::True || (truth == Truth::Unknown && self.is_on_if_unknown(gates));
+            truth == Truth::True || (truth == Truth::Unknown && self.is_on_if_unknown(conditions));
         let level = if wants_on { self.settings.options.level } else { Level::OFF };
 
         // A rule that is on does not wait for all of its inputs in order to go off.
         let is_going_off = !wants_on && self.last_level.is_some_and(Level::is_on);
-        if gates.truth() == Truth::Unread && !is_going_off {
+        if conditions.truth() == Truth::Unread && !is_going_off {
             return None;
         }
-        self.follow_windows(gates, inputs.clock(), timer.now());
-        self.update_progress(level, gates, inputs.clock());
+        self.follow_windows(conditions, inputs.clock(), timer.now());
+        self.update_progress(level, conditions, inputs.clock());
 
         // A failed sensor and `while` do not wait for `min-on`.
         let is_known = truth != Truth::Unknown;
-        let is_forced_off = !wants_on && (!is_known || !gates.are_others_true());
+        let is_forced_off = !wants_on && (!is_known || !conditions.are_others_true());
         let has_changed = self.must_report || self.last_level != Some(level);
         let may_wait = has_changed && !is_forced_off && !self.is_overridden;
         if may_wait && self.awaits_minimum_time(wants_on, driver, timer) {
@@ -212,51 +218,52 @@ impl RuleRunner {
         has_changed.then_some((level, origin))
     }
 
-    fn is_on_if_unknown(&self, gates: &Gates) -> bool {
+    fn is_on_if_unknown(&self, conditions: &ConditionList) -> bool {
         match (self.settings.options.if_unknown, self.last_level) {
             (IfUnknown::Off, _) => false,
             (IfUnknown::On, _) => true,
             (IfUnknown::Hold, Some(level)) => level.is_on(),
             (IfUnknown::Hold, None) => {
-                self.settings.saves_hysteresis_as_level && gates.was_first_true()
+                self.settings.saves_hysteresis_as_level && conditions.was_first_true()
             }
         }
     }
 
     /// With `follows_windows`, reports a change that an outage or the loss of the clock has hidden.
     /// A rule whose other conditions do not hold has missed nothing.
-    fn follow_windows(&mut self, gates: &Gates, clock: &WallClock, now: Duration) {
-        let is_lost = match gates.first_truth() {
+    fn follow_windows(&mut self, conditions: &ConditionList, clock: &WallClock, now: Duration) {
+        let is_lost = match conditions.first_truth() {
             Truth::Unread => return,
             truth => truth == Truth::Unknown,
         };
-        let planned = gates.first_change_s().filter(|_| !is_lost);
+        let planned = conditions.first_change_s().filter(|_| !is_lost);
         let previous = std::mem::replace(&mut self.next_change_s, planned);
 
         let has_passed = previous.is_some() && (is_lost || previous <= clock.unix_s(now));
-        if has_passed && self.settings.follows_windows && gates.are_others_true() {
+        if has_passed && self.settings.follows_windows && conditions.are_others_true() {
             self.must_report = true;
             // Without a change of the level, the boundary cannot have been seen in time.
-            self.was_known &= self.last_level.map(Level::is_on) != Some(gates.was_first_true());
+            self.was_known &=
+                self.last_level.map(Level::is_on) != Some(conditions.was_first_true());
         }
     }
 
-    fn update_progress(&mut self, level: Level, gates: &Gates, clock: &WallClock) {
-        let first = gates.first();
-        let is_first_known = matches!(gates.first_truth(), Truth::True | Truth::False);
-        let is_first_decisive =
-            self.settings.has_main_condition || (gates.iter().len() == 1 && first.timer.is_none());
+    fn update_progress(&mut self, level: Level, conditions: &ConditionList, clock: &WallClock) {
+        let first = conditions.first();
+        let is_first_known = matches!(conditions.first_truth(), Truth::True | Truth::False);
+        let is_first_decisive = self.settings.has_main_condition
+            || (conditions.iter().len() == 1 && first.timer.is_none());
 
         let until = if !is_first_known || !is_first_decisive {
             None
         } else if let Some((start, end)) = first.comparison().and_then(Comparison::fixed_bounds) {
-            Some(if gates.was_first_true() { end } else { start }.to_string())
+            Some(if conditions.was_first_true() { end } else { start }.to_string())
         } else {
             clock.calendar().zip(self.next_change_s).map(|(calendar, at_s)| calendar.format(at_s))
         };
 
-        let is_explained = until.is_some() && gates.first_truth() == Truth::False;
-        let note = gates.note().filter(|_| !is_explained);
+        let is_explained = until.is_some() && conditions.first_truth() == Truth::False;
+        let note = conditions.note().filter(|_| !is_explained);
         self.progress = Progress { wants: Some(level), until: until.unwrap_or_default(), note };
     }
 

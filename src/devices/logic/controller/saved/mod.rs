@@ -60,8 +60,8 @@ pub struct SavedState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pulsed_until: Option<i64>,
     /// The hysteresis of the rules' conditions on sensors: those that were true.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub gates: Shared<BTreeSet<String>>,
+    #[serde(rename = "gates", skip_serializing_if = "BTreeSet::is_empty")]
+    pub conditions: Shared<BTreeSet<String>>,
     /// The raised alarms of an alert switch, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub raised: BTreeSet<String>,
@@ -130,7 +130,7 @@ impl SavedState {
     /// Keeps the state of rules that this board's own store lacks, until the cluster has been read.
     pub(crate) fn keep_unloaded_rules(&mut self, previous: &SavedState, is_untouched: bool) {
         if self.wires.is_empty() {
-            self.gates.extend(previous.gates.iter().cloned());
+            self.conditions.extend(previous.conditions.iter().cloned());
         }
         let unloaded = previous.raised.iter().filter(|id| !self.wires.contains_key(*id));
         self.raised.extend(unloaded.cloned());

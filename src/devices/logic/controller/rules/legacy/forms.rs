@@ -7,14 +7,14 @@
 use std::time::Duration;
 
 use crate::controller::rules::rule_runner::RuleSettings;
-use crate::{Automation, Form, Gate, KeyPart};
+use crate::{Automation, Form, KeyPart, RuleCondition};
 
 /// Returns the settings and all conditions of the rule in this key. `None`: it is a wire, which has
 /// its own runner.
 pub(crate) fn translate(
     part: &KeyPart,
     automation: &Automation,
-) -> Option<(RuleSettings, Vec<Gate>)> {
+) -> Option<(RuleSettings, Vec<RuleCondition>)> {
     let rule = automation.to_rule(part)?;
     let named = RuleSettings::of(&rule);
 
@@ -28,7 +28,7 @@ pub(crate) fn translate(
         }
         Form::Wire(_) => return None,
     };
-    Some((settings, rule.gates))
+    Some((settings, rule.conditions))
 }
 
 /// The `min-off` that an automation has of its own.

@@ -8,11 +8,11 @@
 //! - `Follow`: the output has the level of the input.
 //! - `Hold`: the output is on while the input is pressed, and for a time after its release.
 //!
-//! Presses count only while the wire's gates are true.
+//! Presses count only while the wire's conditions are true.
 //!
-//! The runner has three entry points: `observe` for the input, `set_gate` for the conditions, and
-//! `poll` for the debounce and hold times. They lead to `apply_trigger`, which computes the level,
-//! and to `request_level`, which decides whether the output must act on it.
+//! The runner has three entry points: `observe` for the input, `set_conditions` for the conditions,
+//! and `poll` for the debounce and hold times. They lead to `apply_trigger`, which computes the
+//! level, and to `request_level`, which decides whether the output must act on it.
 //!
 //! The input may itself be an output. It may be on another board, whose reports can merge several
 //! edges. So presses are detected by comparing counters, not levels. `timer.is_due` also schedules
@@ -47,9 +47,10 @@ pub(crate) struct WireRunner {
     /// What the wire wanted last. This is saved, so that a change during an outage is noticed.
     /// Toggle and set wires have no value.
     last_level: Option<Level>,
-    /// What a follow wire would want without its gate.
-    ungated_level: Option<Level>,
-    gate: Truth,
+    /// What a follow wire would want without its conditions.
+    unconditional_level: Option<Level>,
+    /// The result of the wire's conditions.
+    conditions: Truth,
     /// A command is newer than the wire, and no value was saved. The first value is therefore not a
     /// change.
     is_overridden: bool,
@@ -68,8 +69,8 @@ pub(crate) struct WireRunner {
 }
 
 impl WireRunner {
-    pub(crate) fn new(wire: Wire, gate: Truth) -> WireRunner {
-        WireRunner { wire, gate, ..WireRunner::default() }
+    pub(crate) fn new(wire: Wire, conditions: Truth) -> WireRunner {
+        WireRunner { wire, conditions, ..WireRunner::default() }
     }
 
     /// Tells whether the wire wants a level, instead of giving commands.
@@ -84,7 +85,7 @@ impl WireRunner {
 
     /// Applies an edit of the wire or its conditions. An edit is no press, so the wire catches up.
     pub(crate) fn edit(&mut self, wire: Wire) {
-        self.gate = Truth::Unread;
+        self.conditions = Truth::Unread;
         if self.wire == wire {
             return;
         }
@@ -98,7 +99,7 @@ impl WireRunner {
             self.last_observation = Some(observation);
             self.input = self.level_of(observation);
         } else {
-            self.ungated_level = previous.ungated_level;
+            self.unconditional_level = previous.unconditional_level;
         }
 
         match wire.trigger {
@@ -128,16 +129,21 @@ impl WireRunner {
             _ => None,
         };
 
-        self.ungated_level = self.last_level;
+        self.unconditional_level = self.last_level;
         self.is_overridden &= resumes;
         self.awaits_input = !saved.level().is_on();
     }
 
     /// Takes the current result of the conditions. `is_late`: it has changed at an unknown time.
-    pub(crate) fn set_gate(&mut self, now: Duration, gate: Truth, is_late: bool) -> Option<Change> {
-        let previous = std::mem::replace(&mut self.gate, gate);
-        let origin = match (previous, gate) {
-            _ if previous == gate => return None,
+    pub(crate) fn set_conditions(
+        &mut self,
+        now: Duration,
+        conditions: Truth,
+        is_late: bool,
+    ) -> Option<Change> {
+        let previous = std::mem::replace(&mut self.conditions, conditions);
+        let origin = match (previous, conditions) {
+            _ if previous == conditions => return None,
             (Truth::False, Truth::True) if !is_late => Origin::Timely,
             (Truth::False, Truth::Unknown) => Origin::Fallback,
             _ => Origin::CatchUp,
@@ -150,21 +156,21 @@ impl WireRunner {
         }
     }
 
-    /// Takes the new state of the input, or `None` if it is unknown. `gate` may have changed
-    /// together with the input, so it must not be applied to the previous state. The next call of
-    /// `set_gate` acts on that change.
+    /// Takes the new state of the input, or `None` if it is unknown. `conditions` may have changed
+    /// together with the input, so they must not be applied to the previous state. The next call of
+    /// `set_conditions` acts on that change.
     pub(crate) fn observe(
         &mut self,
         now: Duration,
         current: Option<Observation>,
         timing: Timing,
-        gate: Truth,
+        conditions: Truth,
     ) -> Option<WireRequest> {
-        let polled_gate = std::mem::replace(&mut self.gate, gate);
+        let polled_conditions = std::mem::replace(&mut self.conditions, conditions);
         let request = self.apply_observation(now, current, timing);
 
         if request.is_none() {
-            self.gate = polled_gate;
+            self.conditions = polled_conditions;
         }
         request
     }
@@ -242,7 +248,7 @@ impl WireRunner {
 
         let origin = self.live_origin();
         let change = self.apply_trigger(now, input, presses > 0, origin);
-        let is_open = self.gate == Truth::True;
+        let is_open = self.conditions == Truth::True;
         match self.wire.trigger {
             // Two presses in one report toggle the output and toggle it back.
             Trigger::Toggle if is_open && presses % 2 == 1 => Some(WireRequest::Toggle(origin)),
@@ -321,12 +327,12 @@ impl WireRunner {
         origin: Origin,
     ) -> Option<Change> {
         let was_pressed = std::mem::replace(&mut self.input, input).is_on();
-        let is_new_press = is_new_press && self.gate == Truth::True;
+        let is_new_press = is_new_press && self.conditions == Truth::True;
 
         match self.wire.trigger {
             Trigger::Toggle | Trigger::Set(_) => None,
             Trigger::Follow => {
-                self.ungated_level = Some(input);
+                self.unconditional_level = Some(input);
                 self.follow(input.is_on() && is_new_press, origin)
             }
             Trigger::Hold(time) => {
@@ -346,7 +352,8 @@ impl WireRunner {
     ) -> Level {
         // A new hold wire must not switch off a light that it has not switched on.
         let is_holding = self.last_level.get_or_insert(Level::OFF).is_on();
-        let may_hold = self.gate == Truth::True || (is_holding && self.gate_spares_hold());
+        let may_hold =
+            self.conditions == Truth::True || (is_holding && self.conditions_spare_hold());
         if !may_hold {
             self.release_at = None;
             return Level::OFF;
@@ -364,24 +371,24 @@ impl WireRunner {
         Level::from(self.release_at.is_some())
     }
 
-    /// Tells whether a running hold continues with the current gate.
-    fn gate_spares_hold(&self) -> bool {
-        match self.gate {
+    /// Tells whether a running hold continues with the current result of the conditions.
+    fn conditions_spare_hold(&self) -> bool {
+        match self.conditions {
             Truth::True | Truth::Unread => true,
             Truth::Unknown => matches!(self.wire.if_unknown, Some(IfUnknown::On | IfUnknown::Hold)),
             Truth::False => false,
         }
     }
 
-    /// Applies the gate to the level of a follow wire.
+    /// Applies the conditions to the level of a follow wire.
     fn follow(&mut self, is_new_press: bool, origin: Origin) -> Option<Change> {
-        let level = match (self.gate, self.wire.if_unknown) {
-            (Truth::True, _) | (Truth::Unknown, Some(IfUnknown::On)) => self.ungated_level?,
+        let level = match (self.conditions, self.wire.if_unknown) {
+            (Truth::True, _) | (Truth::Unknown, Some(IfUnknown::On)) => self.unconditional_level?,
             (Truth::Unknown, Some(IfUnknown::Hold)) => {
-                self.ungated_level?.min(self.last_level.unwrap_or(Level::OFF))
+                self.unconditional_level?.min(self.last_level.unwrap_or(Level::OFF))
             }
             (Truth::Unknown | Truth::False, _) => Level::OFF,
-            (Truth::Unread, _) => self.ungated_level.filter(|level| !level.is_on())?,
+            (Truth::Unread, _) => self.unconditional_level.filter(|level| !level.is_on())?,
         };
         self.request_level(level, is_new_press, origin)
     }

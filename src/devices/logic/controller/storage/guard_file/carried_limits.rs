@@ -70,13 +70,13 @@ impl Guard {
 /// Adds the conditions that `stored` lacks. `None`: one of the limits is invalid.
 fn with_conditions_of(stored: &str, carried: &str) -> Option<String> {
     let mut limit = Limit::parse(stored).ok()?;
-    let mut missing = Limit::parse(carried).ok()?.gates;
-    missing.retain(|gate| !limit.gates.contains(gate));
+    let mut missing = Limit::parse(carried).ok()?.conditions;
+    missing.retain(|condition| !limit.conditions.contains(condition));
     if missing.is_empty() {
         return Some(stored.to_owned());
     }
 
-    limit.gates.extend(missing);
+    limit.conditions.extend(missing);
     Some(limit.to_string())
 }
 

@@ -1,17 +1,20 @@
-//! Evaluates each [`Gate`] of a rule or a limit. A gate tests a device's level, a sensor's value,
-//! or the time of day.
+//! Evaluates each [`RuleCondition`] of a rule or a limit. A condition tests a device's level, a
+//! sensor's value, or the time of day.
 
 use std::collections::BTreeSet;
 
 use solder_base::types::Bug;
 
-use super::gate_timer::{Sample, TestHistory};
 use super::readings::{Reading, Readings};
+use super::timer::{Sample, TestHistory};
 use super::window_plan::WindowPlan;
 use crate::controller::common::{Deadlines, Note, rounded};
-use crate::{Bound, Comparison, DeviceName, Gate, GateStatus, GateTimer, Level, Test, Trust};
+use crate::{
+    Bound, Comparison, ConditionTimer, DeviceName, Level, RuleCondition, RuleConditionStatus, Test,
+    Trust,
+};
 
-/// The result of a gate. Several gates together have the lowest of their results.
+/// The result of a condition. Several conditions together have the lowest of their results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Truth {
     /// The device or the clock has not been read yet.
@@ -23,34 +26,34 @@ pub(crate) enum Truth {
 }
 
 #[derive(Clone, Debug)]
-struct GateState {
-    gate: Gate,
+struct ConditionState {
+    condition: RuleCondition,
     truth: Truth,
     trust: Trust,
-    /// The gate belongs to a virtual switch, and its device depends on that switch.
+    /// The condition belongs to a virtual switch, and its device depends on that switch.
     closes_cycle: bool,
     /// The last known result of its test. A comparison keeps it between its two bounds.
     was_true: bool,
     /// It tests for "on", and its device is provisionally off.
     awaits_switch: bool,
     history: TestHistory,
-    /// Why the gate is false or unknown.
+    /// Why the condition is false or unknown.
     note: Option<Note>,
     plan: WindowPlan,
 }
 
-/// The gates of one rule or limit.
+/// The conditions of one rule or limit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gates {
-    states: Vec<GateState>,
-    /// The last change of a gate has an unknown age.
+pub(crate) struct ConditionList {
+    states: Vec<ConditionState>,
+    /// The last change of a condition has an unknown age.
     is_late: bool,
 }
 
-/// Whose gates are evaluated. A limit needs more certainty than a rule.
+/// Whose conditions are evaluated. A limit needs more certainty than a rule.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// `if_counting` is the result of a gate that would be false only because a `for` is still
+    /// `if_counting` is the result of a condition that would be false only because a `for` is still
     /// counting, either its own or that of the switch that it reads.
     Rule {
         if_counting: Truth,
@@ -71,26 +74,28 @@ impl Owner {
     }
 }
 
-impl Gates {
-    /// Replaces the gates. An unchanged test keeps its state, and a new test on the same subject
-    /// as an earlier test keeps its hysteresis.
-    pub(crate) fn replace(&mut self, gates: &[Gate]) {
-        let previous = std::mem::replace(&mut self.states, Vec::with_capacity(gates.len()));
-        for gate in gates {
-            let unchanged = previous.iter().find(|state| state.gate == *gate);
+impl ConditionList {
+    /// Replaces the conditions. An unchanged test keeps its state, and a new test on the same
+    /// subject as an earlier test keeps its hysteresis.
+    pub(crate) fn replace(&mut self, conditions: &[RuleCondition]) {
+        let previous = std::mem::replace(&mut self.states, Vec::with_capacity(conditions.len()));
+        for condition in conditions {
+            let unchanged = previous.iter().find(|state| state.condition == *condition);
             if let Some(state) =
-                unchanged.or(previous.iter().find(|state| state.gate.test == gate.test))
+                unchanged.or(previous.iter().find(|state| state.condition.test == condition.test))
             {
-                self.states.push(GateState { gate: gate.clone(), ..state.clone() });
+                self.states.push(ConditionState { condition: condition.clone(), ..state.clone() });
                 continue;
             }
 
-            self.states.push(GateState {
-                gate: gate.clone(),
+            self.states.push(ConditionState {
+                condition: condition.clone(),
                 truth: Truth::Unread,
                 trust: Trust::Unread,
                 closes_cycle: false,
-                was_true: previous.iter().any(|old| old.was_true && old.gate.same_subject(gate)),
+                was_true: previous
+                    .iter()
+                    .any(|old| old.was_true && old.condition.same_subject(condition)),
                 awaits_switch: false,
                 history: TestHistory::default(),
                 note: None,
@@ -103,22 +108,23 @@ impl Gates {
         self.states.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Gate> {
-        self.states.iter().map(|state| &state.gate)
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &RuleCondition> {
+        self.states.iter().map(|state| &state.condition)
     }
 
     pub(crate) fn devices(&self) -> impl Iterator<Item = &DeviceName> {
-        self.states.iter().flat_map(|state| state.gate.devices())
+        self.states.iter().flat_map(|state| state.condition.devices())
     }
 
     pub(crate) fn has_window(&self) -> bool {
-        self.states.iter().any(|state| state.gate.windows().is_some())
+        self.states.iter().any(|state| state.condition.windows().is_some())
     }
 
-    /// Marks the gates on these devices, which depend on the gates' own output.
+    /// Marks the conditions on these devices, which depend on the conditions' own output.
     pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
         for state in &mut self.states {
-            state.closes_cycle = state.gate.subject().is_some_and(|it| dependents.contains(it));
+            state.closes_cycle =
+                state.condition.subject().is_some_and(|it| dependents.contains(it));
         }
     }
 
@@ -156,13 +162,13 @@ impl Gates {
         Trust::of_terms(self.states.iter().map(|state| (state.trust, state.truth == Truth::False)))
     }
 
-    /// The result of those gates that have been read.
+    /// The result of those conditions that have been read.
     pub(crate) fn truth_so_far(&self) -> Truth {
         let read = self.states.iter().map(|state| state.truth).filter(|&it| it != Truth::Unread);
         read.min().unwrap_or(Truth::True)
     }
 
-    /// Tells whether some gates have not been read yet, and all others are true.
+    /// Tells whether some conditions have not been read yet, and all others are true.
     pub(crate) fn is_only_unread(&self) -> bool {
         self.truth() == Truth::Unread && self.truth_so_far() == Truth::True
     }
@@ -186,19 +192,19 @@ impl Gates {
         }
     }
 
-    /// The gate that keeps the result from being true, and why.
-    pub(crate) fn obstacle(&self) -> Option<(&Gate, &Note)> {
+    /// The condition that keeps the result from being true, and why.
+    pub(crate) fn obstacle(&self) -> Option<(&RuleCondition, &Note)> {
         let state = self.states.iter().min_by_key(|state| (state.truth, state.note.is_none()))?;
-        Some((&state.gate, state.note.as_ref()?))
+        Some((&state.condition, state.note.as_ref()?))
     }
 
     pub(crate) fn note(&self) -> Option<Note> {
         self.obstacle().map(|(_, note)| note.clone())
     }
 
-    pub(crate) fn statuses(&self) -> Vec<GateStatus> {
-        let status = |state: &GateState| GateStatus {
-            condition: state.gate.to_string(),
+    pub(crate) fn statuses(&self) -> Vec<RuleConditionStatus> {
+        let status = |state: &ConditionState| RuleConditionStatus {
+            condition: state.condition.to_string(),
             holds: match state.truth {
                 Truth::True => Some(true),
                 Truth::False => Some(false),
@@ -208,25 +214,25 @@ impl Gates {
         self.states.iter().map(status).collect()
     }
 
-    /// Adds the gates on values that are true to `saved`, for the rule with this ID.
+    /// Adds the conditions on values that are true to `saved`, for the rule with this ID.
     pub(crate) fn save(&self, rule_id: &str, saved: &mut BTreeSet<String>) {
         for state in &self.states {
-            if state.was_true && state.gate.comparison().is_some() {
-                saved.insert(saved_name(rule_id, &state.gate));
+            if state.was_true && state.condition.comparison().is_some() {
+                saved.insert(saved_name(rule_id, &state.condition));
             }
         }
     }
 
     pub(crate) fn restore(&mut self, rule_id: &str, saved: &BTreeSet<String>) {
         for state in &mut self.states {
-            if state.gate.comparison().is_some() {
-                state.was_true = saved.contains(&saved_name(rule_id, &state.gate));
+            if state.condition.comparison().is_some() {
+                state.was_true = saved.contains(&saved_name(rule_id, &state.condition));
             }
         }
     }
 
-    pub(crate) fn first(&self) -> &Gate {
-        &self.states[0].gate
+    pub(crate) fn first(&self) -> &RuleCondition {
+        &self.states[0].condition
     }
 
     pub(crate) fn first_truth(&self) -> Truth {
@@ -245,7 +251,7 @@ impl Gates {
         self.states[0].was_true = was_true;
     }
 
-    /// The Unix time at which the first gate's windows change next.
+    /// The Unix time at which the first condition's windows change next.
     pub(crate) fn first_change_s(&self) -> Option<i64> {
         self.states[0].plan.next_change_s()
     }
@@ -255,13 +261,13 @@ impl Gates {
     }
 }
 
-fn saved_name(rule_id: &str, gate: &Gate) -> String {
-    format!("{rule_id} while {gate}")
+fn saved_name(rule_id: &str, condition: &RuleCondition) -> String {
+    format!("{rule_id} while {condition}")
 }
 
-impl GateState {
+impl ConditionState {
     fn evaluate(&mut self, inputs: &Readings, owner: Owner, timer: &mut Deadlines) {
-        let trusts = self.gate.devices().map(|device| self.trust_in(device, inputs, owner));
+        let trusts = self.condition.devices().map(|device| self.trust_in(device, inputs, owner));
         self.trust = trusts.max().unwrap_or_else(|| inputs.clock().trust());
 
         let mut result = self.test(inputs, owner, timer);
@@ -274,13 +280,13 @@ impl GateState {
         if sample.is_some() || !inputs.bugs().has(Bug::ForSurvivesUnknown) {
             self.history.record(timer.now(), sample);
         }
-        if let Some(gate_timer) = self.gate.timer
+        if let Some(condition_timer) = self.condition.timer
             && result.is_ok()
         {
-            result = Ok(self.history.apply(gate_timer, timer, inputs.bugs()));
+            result = Ok(self.history.apply(condition_timer, timer, inputs.bugs()));
         }
 
-        self.awaits_switch = match &self.gate.test {
+        self.awaits_switch = match &self.condition.test {
             Test::Level { device, is_on: true } => {
                 !self.was_true && !self.closes_cycle && inputs.is_provisional(device)
             }
@@ -306,13 +312,14 @@ impl GateState {
     }
 
     fn sample(&self, is_true: bool, inputs: &Readings, owner: Owner) -> Sample {
-        let presses = self.gate.subject().map(|device| inputs.presses(device)).unwrap_or_default();
+        let presses =
+            self.condition.subject().map(|device| inputs.presses(device)).unwrap_or_default();
         // What cannot satisfy a limit must not count towards its times either.
         let is_unproven = !owner.is_rule() && self.trust == Trust::Assumed;
         Sample { is_true, trust: if is_unproven { Trust::Stale } else { self.trust }, presses }
     }
 
-    /// The result of a gate that its test or its timer makes false.
+    /// The result of a condition that its test or its timer makes false.
     fn weigh_counting(&mut self, inputs: &Readings, owner: Owner) -> (Truth, Option<Note>) {
         // Only a `for` makes a true test false.
         let is_counting = self.was_true || self.awaits_switch;
@@ -329,10 +336,12 @@ impl GateState {
         (truth, Some(self.why_false()))
     }
 
-    /// The result of a gate that the last values of its devices make true.
+    /// The result of a condition that the last values of its devices make true.
     fn weigh_trust(&self, inputs: &Readings, owner: Owner) -> (Truth, Option<Note>) {
         let oldest = || {
-            self.gate.devices().find(|device| self.trust_in(device, inputs, owner) == self.trust)
+            self.condition
+                .devices()
+                .find(|device| self.trust_in(device, inputs, owner) == self.trust)
         };
         let stale = || oldest().cloned().map(Note::StaleInput);
         match owner {
@@ -351,7 +360,7 @@ impl GateState {
         owner: Owner,
         timer: &mut Deadlines,
     ) -> Result<bool, Note> {
-        match &self.gate.test {
+        match &self.condition.test {
             Test::Level { device, is_on } => {
                 match inputs.reading(device).filter(|_| self.trust.is_known()) {
                     Some(Reading::Level(level)) => Ok(level.is_on() == *is_on),
@@ -359,7 +368,7 @@ impl GateState {
                     Some(Reading::Uncertain(_)) if owner.is_rule() => Ok(true),
                     // The report of a short press must not trip the limit that the press prolongs.
                     Some(Reading::Uncertain(_))
-                        if matches!(self.gate.timer, Some(GateTimer::Within(_))) =>
+                        if matches!(self.condition.timer, Some(ConditionTimer::Within(_))) =>
                     {
                         Ok(false)
                     }
@@ -372,15 +381,15 @@ impl GateState {
     }
 
     fn why_false(&self) -> Note {
-        if let Some(GateTimer::For(time)) = self.gate.timer
+        if let Some(ConditionTimer::For(time)) = self.condition.timer
             && self.was_true
         {
-            return Note::NotLongEnough { test: self.gate.test.to_string(), time };
+            return Note::NotLongEnough { test: self.condition.test.to_string(), time };
         }
 
-        match &self.gate.test {
+        match &self.condition.test {
             Test::Level { device, is_on } => {
-                Note::GateClosed { device: device.clone(), level: Level::from(!is_on) }
+                Note::WrongLevel { device: device.clone(), level: Level::from(!is_on) }
             }
             Test::Value(comparison) if comparison.is_below => {
                 Note::TooHigh(comparison.device.clone())

@@ -1,5 +1,4 @@
-//! Conditions: what follows `while` in a rule or a limit. The code calls a condition a *gate*,
-//! because `solder status` has conditions of another kind.
+//! Conditions: what follows `while` in a rule or a limit.
 //!
 //! ```text
 //!   hall/window off        bath/floor below 28 until 30        sunset to 23:00 on mon-fri
@@ -17,15 +16,15 @@ use super::action::excerpt;
 use super::{AutomationError, Comparison, Days, DeviceName, Level, TimeOfDay, Window, parse_level};
 
 /// Bounds the devices that one key makes a board watch, and the size of the output's report.
-pub(super) const GATES_MAX: usize = 8;
+pub(super) const CONDITIONS_MAX: usize = 8;
 
 const SEPARATOR: &str = " while ";
 
 /// A condition of a rule or a limit.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Gate {
+pub struct RuleCondition {
     pub test: Test,
-    pub timer: Option<GateTimer>,
+    pub timer: Option<ConditionTimer>,
 }
 
 /// What a condition tests.
@@ -41,7 +40,7 @@ pub enum Test {
 
 /// Delays the start or the end of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
-pub enum GateTimer {
+pub enum ConditionTimer {
     /// The condition is true once its test has been true for this long.
     #[display("for {}", input::write_duration(*_0))]
     For(Duration),
@@ -50,12 +49,12 @@ pub enum GateTimer {
     Within(Duration),
 }
 
-impl Gate {
+impl RuleCondition {
     /// Parses one condition, without the word `while`.
-    pub fn parse(raw: &str) -> Result<Gate, AutomationError> {
+    pub fn parse(raw: &str) -> Result<RuleCondition, AutomationError> {
         let text = input::unquote(raw);
         let Some((test, timer)) = split_timer(text) else {
-            return Test::parse(text).map(Gate::from);
+            return Test::parse(text).map(RuleCondition::from);
         };
 
         if split_timer(test).is_some_and(|(test, _)| Test::parse(test).is_ok()) {
@@ -63,11 +62,11 @@ impl Gate {
         }
         match (Test::parse(test), timer) {
             (Ok(Test::Windows(_)), _) => Err(AutomationError::TimerOnWindow),
-            (Ok(test), Ok(timer)) => Ok(Gate { test, timer: Some(timer) }),
+            (Ok(test), Ok(timer)) => Ok(RuleCondition { test, timer: Some(timer) }),
             (Ok(_), Err(AutomationError::ZeroTimer)) => Err(AutomationError::ZeroTimer),
             // In `yard/pump for pond on`, "for" belongs to the device's name.
             (Err(error), _) | (_, Err(error)) => {
-                Test::parse(text).map(Gate::from).map_err(|_| error)
+                Test::parse(text).map(RuleCondition::from).map_err(|_| error)
             }
         }
     }
@@ -115,9 +114,9 @@ impl Gate {
     }
 
     /// Returns the condition that tests for the opposite, if there is one.
-    pub(super) fn opposite(&self) -> Option<Gate> {
+    pub(super) fn opposite(&self) -> Option<RuleCondition> {
         let test = match &self.test {
-            _ if matches!(self.timer, Some(GateTimer::Within(_))) => return None,
+            _ if matches!(self.timer, Some(ConditionTimer::Within(_))) => return None,
             Test::Level { device, is_on } => Test::Level { device: device.clone(), is_on: !is_on },
             Test::Value(comparison) => {
                 let Comparison { device, is_below, start, end } = (**comparison).clone();
@@ -131,12 +130,12 @@ impl Gate {
                 Test::Windows(vec![Window::new(to, from, Days::ALL).ok()?])
             }
         };
-        Some(Gate { test, timer: self.timer })
+        Some(RuleCondition { test, timer: self.timer })
     }
 
     /// Tells whether both conditions test the same device, or both are windows. A sensor's upper
     /// and lower bounds are different subjects, and so are its comparisons with different devices.
-    pub fn same_subject(&self, other: &Gate) -> bool {
+    pub fn same_subject(&self, other: &RuleCondition) -> bool {
         let is_same_bound =
             self.comparison().zip(other.comparison()).is_none_or(|(left, right)| {
                 left.is_below == right.is_below && left.start.device == right.start.device
@@ -145,9 +144,9 @@ impl Gate {
     }
 }
 
-impl From<Test> for Gate {
-    fn from(test: Test) -> Gate {
-        Gate { test, timer: None }
+impl From<Test> for RuleCondition {
+    fn from(test: Test) -> RuleCondition {
+        RuleCondition { test, timer: None }
     }
 }
 
@@ -171,7 +170,7 @@ impl Test {
     }
 }
 
-impl fmt::Display for Gate {
+impl fmt::Display for RuleCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.test.fmt(f)?;
         if let Some(timer) = self.timer {
@@ -197,11 +196,11 @@ pub(super) fn write_windows(f: &mut fmt::Formatter<'_>, windows: &[Window]) -> f
 }
 
 /// Splits a text at its last `for` or `within`, and parses the time after that word.
-pub(super) fn split_timer(text: &str) -> Option<(&str, Result<GateTimer, AutomationError>)> {
+pub(super) fn split_timer(text: &str) -> Option<(&str, Result<ConditionTimer, AutomationError>)> {
     let with_for = split_at_last(text, " for ")
-        .map(|(test, time)| (test, parse_time(time).map(GateTimer::For)));
+        .map(|(test, time)| (test, parse_time(time).map(ConditionTimer::For)));
     let with_within = split_at_last(text, " within ")
-        .map(|(test, time)| (test, parse_time(time).map(GateTimer::Within)));
+        .map(|(test, time)| (test, parse_time(time).map(ConditionTimer::Within)));
     with_for.into_iter().chain(with_within).max_by_key(|(test, _)| test.len())
 }
 
@@ -224,19 +223,19 @@ pub(super) fn split_at_while(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Parses one or more conditions with `while` between them.
-pub(super) fn parse_gates(text: &str) -> Result<Vec<Gate>, AutomationError> {
-    let mut conditions = Vec::new();
+pub(super) fn parse_conditions(text: &str) -> Result<Vec<RuleCondition>, AutomationError> {
+    let mut texts = Vec::new();
     let mut rest = text;
-    while let Some((condition, after)) = split_at_while(rest) {
-        conditions.push(condition);
+    while let Some((first, after)) = split_at_while(rest) {
+        texts.push(first);
         rest = after;
     }
-    conditions.push(rest);
+    texts.push(rest);
 
-    if conditions.len() > GATES_MAX {
-        return Err(AutomationError::TooManyGates);
+    if texts.len() > CONDITIONS_MAX {
+        return Err(AutomationError::TooManyConditions);
     }
-    conditions.into_iter().map(Gate::parse).collect()
+    texts.into_iter().map(RuleCondition::parse).collect()
 }
 
 /// Parses `hall/window off` or `hall/window=closed`.
@@ -283,5 +282,5 @@ pub(super) fn split_window(raw: &str) -> Option<[String; 3]> {
 }
 
 fn invalid(text: &str) -> AutomationError {
-    AutomationError::InvalidGate { excerpt: excerpt(text) }
+    AutomationError::InvalidCondition { excerpt: excerpt(text) }
 }

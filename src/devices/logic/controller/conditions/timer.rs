@@ -7,7 +7,7 @@ use solder_base::types::{Bug, Bugs};
 
 use super::readings::PressCounts;
 use crate::controller::common::Deadlines;
-use crate::{GateTimer, Trust};
+use crate::{ConditionTimer, Trust};
 
 /// One result of a test whose devices are known.
 #[derive(Clone, Copy, Debug)]
@@ -58,13 +58,13 @@ impl TestHistory {
     /// Returns the result of the condition, given that the last sample was known.
     pub(super) fn apply(
         &mut self,
-        gate_timer: GateTimer,
+        condition_timer: ConditionTimer,
         timer: &mut Deadlines,
         bugs: Bugs,
     ) -> bool {
-        match (gate_timer, self.true_since) {
-            (GateTimer::For(_), None) => false,
-            (GateTimer::For(time), Some(since)) => {
+        match (condition_timer, self.true_since) {
+            (ConditionTimer::For(_), None) => false,
+            (ConditionTimer::For(time), Some(since)) => {
                 // The result is unknown while the value is stale, so that time does not count.
                 let is_stale = self.previous.is_some_and(|sample| sample.trust >= Trust::Stale);
                 if is_stale && timer.now() < since + time {
@@ -73,8 +73,8 @@ impl TestHistory {
                 }
                 timer.is_due(since + time)
             }
-            (GateTimer::Within(_), Some(_)) => true,
-            (GateTimer::Within(time), None) => self
+            (ConditionTimer::Within(_), Some(_)) => true,
+            (ConditionTimer::Within(time), None) => self
                 .last_true_at
                 .is_some_and(|at| !timer.is_due(at + time) || bugs.has(Bug::WithinNeverEnds)),
         }
