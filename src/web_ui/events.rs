@@ -323,7 +323,7 @@ impl EventStream<'_, '_> {
         let limits = match caller {
             Caller::Trusted | Caller::Unauthenticated(_) => json!({}),
             Caller::User(user) => json!({ "access": user.login.user }),
-            Caller::Access(grant) => json!({
+            Caller::AccessToken(grant) => json!({
                 "access": grant.credential.token_name(),
                 "readOnly": grant.rights.is_read_only(),
                 "prefix": String::from_utf8_lossy(&grant.rights.encode_prefix()),
@@ -335,8 +335,7 @@ impl EventStream<'_, '_> {
         let api = self.api;
         let may_list =
             async |prefix: &str| api.readable_under(caller, prefix.as_bytes()).await.is_ok();
-        let only_switches =
-            matches!(caller, Caller::Access(grant) if grant.rights.prefixes().next().is_none());
+        let only_switches = matches!(caller, Caller::AccessToken(grant) if grant.rights.prefixes().next().is_none());
         let allowed = json!({
             "services": may_list(SERVICES_PREFIX).await,
             "keys": !only_switches && may_list("").await,

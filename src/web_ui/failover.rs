@@ -74,7 +74,7 @@ pub(super) async fn issue_code(
     caller: &Caller,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let is_board = matches!(caller, Caller::Access(grant) if grant.credential.is_board());
+    let is_board = matches!(caller, Caller::AccessToken(grant) if grant.credential.is_board());
     if !is_board {
         return Err(forbidden("only a board of this cluster can request a failover code").into());
     }
@@ -100,7 +100,7 @@ pub(super) async fn issue_code(
 /// An open web UI repeats this request every 12 hours. The response renews the cookie, because the
 /// event stream of a wall display may never reconnect.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let pages = if let Caller::Access(grant) = caller
+    let targets = if let Caller::AccessToken(grant) = caller
         && let Some(token) = grant.credential.cookie_value()
     {
         request_codes(api, &token).await
@@ -109,19 +109,19 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     };
 
     let renewed = login::renewed_cookie(caller, exchange);
-    login::send_json_with_cookie(exchange, renewed.as_deref(), json!({ "pages": pages })).await
+    login::send_json_with_cookie(exchange, renewed.as_deref(), json!({ "pages": targets })).await
 }
 
 /// Asks the other boards for codes that stand for `token`. Returns their names and login URLs.
 async fn request_codes(api: &Api, token: &str) -> Vec<Value> {
     let request = json!({ "token": token }).to_string();
 
-    let mut pages = Vec::new();
+    let mut targets = Vec::new();
     for response in peers::post_to_all(&api.member, "/page/keep", &request).await {
         if let Some(code) = response.json["code"].as_str() {
             let url = format!("{}/#{code}", response.endpoint);
-            pages.push(json!({ "board": response.board, "url": url }));
+            targets.push(json!({ "board": response.board, "url": url }));
         }
     }
-    pages
+    targets
 }

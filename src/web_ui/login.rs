@@ -5,7 +5,7 @@
 //! so the server renews it while it is in use. The boards store only a hash of the cookie.
 
 use serde_json::{Value, json};
-use solder_api::auth::{ACCESS_COOKIE, USER_COOKIE};
+use solder_api::auth::{TOKEN_COOKIE, USER_COOKIE};
 use solder_cluster::access::{AccessError, Login};
 use solder_cluster::auth::Credential;
 
@@ -59,7 +59,7 @@ async fn login_with_code(api: &Api, code: &str, exchange: &mut Exchange<'_>) -> 
     // The browser may be failing over from another board's web UI, see `failover`.
     if let Some(token) = api.extension::<WebUiApi>().failover.redeem(&code) {
         let response = json!({ "access": code.token_name() });
-        return set_cookie(exchange, ACCESS_COOKIE, &token, response).await;
+        return set_cookie(exchange, TOKEN_COOKIE, &token, response).await;
     }
 
     let credential = match api.member.auth().redeem_browser_code(&code).await {
@@ -72,7 +72,7 @@ async fn login_with_code(api: &Api, code: &str, exchange: &mut Exchange<'_>) -> 
     };
 
     let token = credential.cookie_value().unwrap_or_default();
-    set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": credential.token_name() })).await
+    set_cookie(exchange, TOKEN_COOKIE, &token, json!({ "access": credential.token_name() })).await
 }
 
 /// Returns a `Set-Cookie` value that restarts the lifetime of the cookie with which the caller is
@@ -83,9 +83,9 @@ async fn login_with_code(api: &Api, code: &str, exchange: &mut Exchange<'_>) -> 
 pub(super) fn renewed_cookie(caller: &Caller, exchange: &Exchange<'_>) -> Option<String> {
     let cookies = str::from_utf8(exchange.header("cookie")?).ok()?;
     match caller {
-        Caller::Access(grant) => {
+        Caller::AccessToken(grant) => {
             let token = grant.credential.cookie_value()?;
-            Some(format_cookie(exchange, ACCESS_COOKIE, &token))
+            Some(format_cookie(exchange, TOKEN_COOKIE, &token))
         }
         Caller::User(_) => {
             let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));

@@ -266,7 +266,7 @@ fn a_follower_that_loses_its_only_board_reports_the_device_as_offline() {
     board.server.kill();
     assert_eq!(presses_until(&mut events, None), 0);
 
-    // This press happens while the follower is away, so it must not be replayed.
+    // This press happens while the follower is disconnected, so it must not be replayed.
     board.server.start();
     board.cli.retry("gpio press hall/button");
     board.wait_for_state("hall/button", "off");

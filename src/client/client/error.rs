@@ -119,7 +119,7 @@ fn list_attempts(attempts: &[(String, String)]) -> String {
 }
 
 impl ClientError {
-    /// gRPC's UNAVAILABLE: another member may answer.
+    /// gRPC's UNAVAILABLE: another member may respond.
     pub const UNAVAILABLE: u32 = 14;
     /// There is no such lease or member.
     pub const NOT_FOUND: u32 = 5;

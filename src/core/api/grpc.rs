@@ -45,7 +45,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
             let api = api.for_client(grpc.stream.requester().peer());
             let caller = api.authenticate(&route, &grpc.stream.requester()).await;
             // Access tokens do not depend on users, so their writes apply at any auth revision.
-            if matches!(caller, Caller::Access(_)) {
+            if matches!(caller, Caller::AccessToken(_)) {
                 api.member.authorize(None);
             }
             serve_until_revoked(&api, endpoint, &caller, &mut grpc).await

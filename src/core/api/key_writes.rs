@@ -66,7 +66,7 @@ impl ClientMember {
 impl Api {
     /// Authorizes, checks and proposes a client's write.
     pub async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Applied> {
-        if !matches!(caller, Caller::Access(_)) {
+        if !matches!(caller, Caller::AccessToken(_)) {
             return self.check_and_propose(caller, command).await;
         }
 

@@ -293,7 +293,9 @@ impl Api {
             Route::Discovery(path) => {
                 Box::pin(discovery::handle(self, caller, path, exchange)).await
             }
-            Route::Page(path) => Box::pin(overview::handle(self, caller, &path, exchange)).await,
+            Route::Overview(path) => {
+                Box::pin(overview::handle(self, caller, &path, exchange)).await
+            }
             Route::Extension(index, _) => {
                 self.extensions[index].serve(self, caller, exchange).await
             }
@@ -387,7 +389,7 @@ impl Api {
         }
 
         match route {
-            Route::NotFound | Route::Page(_) => self.extension_route(exchange).unwrap_or(route),
+            Route::NotFound | Route::Overview(_) => self.extension_route(exchange).unwrap_or(route),
             Route::Redirect(_) => match self.extension_route(exchange) {
                 Some(route @ Route::Extension(_, ExtensionRoute { is_verbatim: true, .. })) => {
                     route

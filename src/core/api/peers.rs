@@ -170,9 +170,9 @@ fn is_timeout(result: &PollResult) -> bool {
 /// Returns the TLS settings and the token for requests to other boards, or `None` if the boards do
 /// not use HTTPS yet.
 fn own_security(member: &Member) -> Option<Security> {
-    let access = AccessUrl::parse(&member.auth().own_token_url()?).ok()?;
-    let authorization = format!("Bearer {}", access.credential.to_token());
-    Security::new(&Trust::Pinned(access.pin), None, Some(authorization)).ok()
+    let own_url = AccessUrl::parse(&member.auth().own_token_url()?).ok()?;
+    let authorization = format!("Bearer {}", own_url.credential.to_token());
+    Security::new(&Trust::Pinned(own_url.pin), None, Some(authorization)).ok()
 }
 
 /// Lists the members as this board knows them, which works without a quorum.

@@ -11,7 +11,7 @@ use super::routes::Route;
 pub(super) fn classify(route: &Route, exchange: &Exchange<'_>) -> RequestClass {
     match route {
         Route::Extension(_, route) => route.class,
-        Route::Page(path) => overview::request_class(path),
+        Route::Overview(path) => overview::request_class(path),
         Route::Probe(_) => RequestClass::Status,
         _ if may_wait(route, exchange) => RequestClass::LongWait,
         _ => RequestClass::Ordinary,

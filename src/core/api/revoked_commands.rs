@@ -22,12 +22,12 @@ const CHECKS: u32 = 2;
 
 /// Runs until it is dropped. Does not wake up while the tokens stay the same.
 pub async fn watch_revocations(api: Rc<Api>) {
-    let access = api.member.auth();
+    let auth = api.member.auth();
     let mut known = BTreeMap::new();
     let mut checks_left = 0;
 
     loop {
-        let changed = access.wait_validity_changed(&known);
+        let changed = auth.wait_validity_changed(&known);
         let is_due = if checks_left == 0 {
             changed.await;
             false
@@ -35,7 +35,7 @@ pub async fn watch_revocations(api: Rc<Api>) {
             within(scaled_timeout(RECHECK_DELAY), changed).await.is_none()
         };
 
-        let current = access.token_validity();
+        let current = auth.token_validity();
         let has_ended = has_any_ended(&known, &current);
         known = current;
         if has_ended {

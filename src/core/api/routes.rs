@@ -24,7 +24,7 @@ pub enum Route {
     OpenApi,
     Discovery(DiscoveryPath),
     /// A part of the status, for `solder status` and other boards: what follows `/page`.
-    Page(String),
+    Overview(String),
     /// A route of the extension with this index.
     Extension(usize, ExtensionRoute),
     Redirect(String),
@@ -73,7 +73,7 @@ impl Route {
         match self {
             Route::Call(_) | Route::UnknownCall => Credentials::Call,
             Route::Key(_) => Credentials::Header,
-            Route::Page(_) => Credentials::Cookie,
+            Route::Overview(_) => Credentials::Cookie,
             Route::Extension(_, route) => route.credentials,
             _ => Credentials::Optional,
         }
@@ -162,7 +162,7 @@ pub(super) fn find(path: &str) -> Route {
     }
 
     match strip_segment(&path, "/page") {
-        Some(rest) => Route::Page(rest.to_owned()),
+        Some(rest) => Route::Overview(rest.to_owned()),
         None => find_by_whole_path(&path),
     }
 }
@@ -293,7 +293,7 @@ mod tests {
             ("/readyz/non_learner", Route::Probe(Probe::Readyz(Some(ProbeCheck::NonLearner)))),
             ("/kv//boards/../a", Route::Key("/boards/../a".to_owned())),
             ("/kv/", Route::Key(String::new())),
-            ("/page/overview", Route::Page("/overview".to_owned())),
+            ("/page/overview", Route::Overview("/overview".to_owned())),
             ("/pages", Route::NotFound),
         ];
 

@@ -37,7 +37,7 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Short, because the programs that wait for the network start as soon as the address arrives.
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A certificate that was generated before DHCP had answered.
+/// A certificate that was generated before DHCP had responded.
 pub(super) struct EarlyCertificate {
     generator: Generator,
     /// This board's addresses in the certificate. An IPv6 address often arrives first.

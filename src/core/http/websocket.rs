@@ -29,7 +29,7 @@ const KEY_BYTES: usize = 24;
 /// The subprotocol name that precedes a token in `Sec-WebSocket-Protocol`, as in etcd.
 const BEARER: &str = "Bearer";
 
-/// An open WebSocket. Pings are answered by tungstenite.
+/// An open WebSocket. tungstenite responds to pings.
 pub struct WebSocket<'a> {
     stream: Box<WebSocketStream<WebSocketIo<'a>>>,
 }

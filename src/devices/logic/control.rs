@@ -30,7 +30,7 @@ pub struct Control {
     pub decided_by: Priority,
     /// The priorities that have a level or a reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub rows: Vec<Opinion>,
+    pub rows: Vec<PriorityRow>,
     /// The value of the key `limit`, once the board enforces it and has saved it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub limit: String,
@@ -52,7 +52,7 @@ pub struct Control {
 }
 
 impl Control {
-    pub fn row(&self, priority: Priority) -> Option<&Opinion> {
+    pub fn row(&self, priority: Priority) -> Option<&PriorityRow> {
         self.rows.iter().find(|row| row.priority == priority)
     }
 }
@@ -60,7 +60,7 @@ impl Control {
 /// What one priority wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Opinion {
+pub struct PriorityRow {
     pub priority: Priority,
     /// Empty if this priority leaves the decision to the lower ones.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -73,10 +73,10 @@ pub struct Opinion {
     /// Why that rule wants "off", or why it has to wait.
     #[serde(skip_serializing)]
     pub note: String,
-    /// The event that ends the opinion, as a phrase that follows "until": `the next command`.
+    /// The event that ends the row, as a phrase that follows "until": `the next command`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub until: String,
-    /// When the opinion ends at the latest, in RFC 3339 format.
+    /// When the row ends at the latest, in RFC 3339 format.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub until_time: String,
     /// The override is a command with `keep`.
@@ -91,7 +91,7 @@ pub struct Opinion {
     pub then: String,
 }
 
-impl Opinion {
+impl PriorityRow {
     pub const STAYS_OFF: &str = "stays off";
 
     /// Describes the end as `until ...`, and what follows it. Empty if no end is known.

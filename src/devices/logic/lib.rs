@@ -81,7 +81,7 @@ pub use self::combine::Combine;
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
 pub use self::comparison::{Bound, Comparison};
 pub use self::condition::{ConditionTimer, RuleCondition, Test};
-pub use self::control::{Blocked, Control, Opinion, Priority, RuleConditionStatus};
+pub use self::control::{Blocked, Control, Priority, PriorityRow, RuleConditionStatus};
 pub use self::feedback::FeedbackIndex;
 pub use self::level::Level;
 pub use self::limit::Limit;

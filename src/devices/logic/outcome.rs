@@ -75,7 +75,7 @@ pub enum Failure {
          or a restart without systemd may undo it"
     )]
     NotSaved { state: String },
-    /// A board that does not answer commands has reported an unexpected state.
+    /// A board that does not respond to commands has reported an unexpected state.
     #[error("it is {state}, because something else has switched it")]
     UnexpectedState { state: String },
     /// The message from another board's report.

@@ -15,7 +15,7 @@ pub struct OutputRules {
     /// `restore = "rules"`: the output starts at `initial`, and then catches up with its
     /// automations.
     pub follows_rules: bool,
-    /// With `None`, the output keeps its level when the board loses the quorum.
+    /// With `None`, the output keeps its level when the board is cut off.
     pub failsafe: Option<Failsafe>,
     /// The output goes off after this time.
     pub longest_on: Option<Duration>,
@@ -36,7 +36,7 @@ pub struct OutputRules {
     pub runs_at_startup: bool,
 }
 
-/// The level that an output takes once its board has had no quorum for the time `after`.
+/// The level that an output takes once its board has been cut off for the time `after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failsafe {
     pub level: Level,

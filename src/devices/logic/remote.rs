@@ -4,7 +4,7 @@
 //! 1. The client puts the command in the device's key `set`, on a lease, in revision R.
 //! 2. The board claims the command: it rewrites `set` if that is still at revision R. It switches
 //!    the output only if the claim has succeeded.
-//! 3. The board publishes the outcome with the new state, in `answers` of its report (the key
+//! 3. The board publishes the outcome with the new state, in `answers` of its JSON report (the key
 //!    `info`).
 //! 4. If no outcome arrives in time, the client *withdraws* the command, provided
 //!    that `set` is still at revision R.
@@ -40,7 +40,7 @@ pub struct RemoteCommand {
 pub enum Confirmation {
     /// The board claims the command, and the report has its outcome. Every board that knows `keep`
     /// and `auto` does this.
-    Answer,
+    Outcome,
     /// The report has caught up with the command's revision, and shows this level.
     Level(Level),
     /// The report has caught up with the command's revision, and shows any known state.
@@ -58,7 +58,7 @@ pub enum NextStep {
     /// Report that the command was withdrawn before the board claimed it. It will never take
     /// effect.
     ReportWithdrawn,
-    /// Report that the outcome is unknown, because the board has not answered.
+    /// Report that the outcome is unknown, because the board has not responded.
     ReportUnconfirmed,
 }
 
@@ -93,14 +93,14 @@ impl RemoteCommand {
 
     /// Starts to follow a command for the safe level that was written to a full store.
     pub fn safe(revision: Revision, timeouts: CallTimeouts) -> (RemoteCommand, NextStep) {
-        let (command, _) = RemoteCommand::new(revision, Confirmation::Answer, timeouts);
+        let (command, _) = RemoteCommand::new(revision, Confirmation::Outcome, timeouts);
         // There is no withdrawal, and so no second wait.
         (RemoteCommand { may_withdraw: false, ..command }, NextStep::Wait(2 * timeouts.claim))
     }
 
     /// Starts to follow a value for a virtual number, which waits for no program or interlock.
     pub fn number(revision: Revision, timeouts: CallTimeouts) -> (RemoteCommand, NextStep) {
-        let (command, step) = RemoteCommand::new(revision, Confirmation::Answer, timeouts);
+        let (command, step) = RemoteCommand::new(revision, Confirmation::Outcome, timeouts);
         (RemoteCommand { execution_timeout: timeouts.claim, ..command }, step)
     }
 
@@ -108,7 +108,7 @@ impl RemoteCommand {
     pub fn outcome_in(&self, report: &Report) -> Option<Outcome> {
         let revision = self.revision.0.unsigned_abs();
         let is_expected = match self.confirmation {
-            Confirmation::Answer => return report.answers.get(&revision).cloned(),
+            Confirmation::Outcome => return report.outcomes.get(&revision).cloned(),
             Confirmation::Level(level) => report.state == level.to_string(),
             Confirmation::KnownState => report.state != UNKNOWN,
         };
@@ -142,7 +142,7 @@ impl RemoteCommand {
 
     pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> NextStep {
         match withdrawal {
-            Withdrawal::Unclaimed if self.confirmation == Confirmation::Answer => {
+            Withdrawal::Unclaimed if self.confirmation == Confirmation::Outcome => {
                 NextStep::ReportWithdrawn
             }
             // The board executes such a command, for example a press, without claiming it.

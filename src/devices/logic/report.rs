@@ -62,8 +62,8 @@ pub struct Report {
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
     /// The results of commands, by their revision. Each result appears in at least one report.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub answers: BTreeMap<u64, Outcome>,
+    #[serde(rename = "answers", skip_serializing_if = "BTreeMap::is_empty")]
+    pub outcomes: BTreeMap<u64, Outcome>,
     /// The requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
@@ -171,7 +171,7 @@ impl BoardList {
     /// The feature level of this version. Older boards and commands use it to decide what a board may
     /// be given. Each level includes the earlier ones:
     ///
-    /// 1. The board claims and answers commands, and supports timed commands, pulses and
+    /// 1. The board claims and responds to commands, and supports timed commands, pulses and
     ///    `if-unknown`.
     /// 2. It supports thresholds, schedules, gestures and pausing.
     /// 3. It lists safe levels, and reports its outputs while the store is full.

@@ -120,7 +120,8 @@ pub enum Health {
     /// The hardware cannot be used or read, so the state is unknown.
     Failed,
     /// The board is offline or unreachable. `state` is the last known state.
-    Away,
+    #[serde(rename = "away")]
+    Offline,
 }
 
 /// A requested level that an output does not have yet.

@@ -119,7 +119,7 @@ pub(super) struct DeviceAgent {
     pub(super) retiring: Retiring,
     /// The last seen value of `Cluster::is_current`: this board receives and applies the cluster's
     /// changes.
-    has_quorum: bool,
+    is_current: bool,
     pub(super) keys: KeyFeed,
     /// At most one job of each kind runs for each device, and a few checks for each other board.
     /// Each returns the handler of its result.
@@ -233,7 +233,7 @@ impl DeviceAgent {
             known,
             history,
             retiring: Retiring::default(),
-            has_quorum: false,
+            is_current: false,
             keys: KeyFeed {
                 migration,
                 syncing: None,
@@ -526,15 +526,15 @@ impl DeviceAgent {
         let token = ended_tokens::wait_for_ended_return(&self.cluster, &self.controller);
         let token = handle_with(token, |_, _, ()| ());
 
-        // Completes when the quorum is gained or lost, that is, when it differs from `has_quorum`.
-        let quorum = handle_with(self.cluster.wait_current(!self.has_quorum), |agent, now, ()| {
-            agent.quorum_changed(now);
+        // Completes when the board is cut off, or becomes current again.
+        let cut_off = handle_with(self.cluster.wait_current(!self.is_current), |agent, now, ()| {
+            agent.cut_off_changed(now);
         });
         let synced = handle_with(finished(&mut self.keys.syncing), Self::keys_synced);
         let changed = handle_with(next_key_changes(&mut self.keys.watch), Self::keys_changed);
-        // The quorum is checked first, because it determines whether key changes count as late:
+        // `cut_off` is checked first, because it determines whether key changes count as late:
         // commands and presses that arrive after an outage may be too old to act on.
-        let from_cluster = or(or(quorum, or(alarm, conflict)), or(synced, changed));
+        let from_cluster = or(or(cut_off, or(alarm, conflict)), or(synced, changed));
 
         let job = first_finished(&mut self.jobs);
         let request = inbox.next_request();
@@ -568,12 +568,12 @@ impl DeviceAgent {
 
     /// An outage counts from when Raft would have noticed a broken cable, however many short
     /// contacts with the leader there have been since.
-    fn quorum_changed(&mut self, now: Duration) {
-        self.has_quorum = !self.has_quorum;
+    fn cut_off_changed(&mut self, now: Duration) {
+        self.is_current = !self.is_current;
 
         let noticeable_at = self.cluster.current_at() + self.cluster.liveness_times().detection;
         let lost_at = noticeable_at.saturating_duration_since(self.started).min(now);
-        self.controller.set_quorum(if self.has_quorum { now } else { lost_at }, self.has_quorum);
+        self.controller.set_current(if self.is_current { now } else { lost_at }, self.is_current);
     }
 
     fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
@@ -714,7 +714,7 @@ impl DeviceAgent {
         let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
         Ok(CommandReply {
             state: ReplyState::Reported(state),
-            is_replicated: self.has_quorum,
+            is_replicated: self.is_current,
             control: None,
         })
     }

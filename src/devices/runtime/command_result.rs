@@ -95,7 +95,7 @@ pub enum Uncertainty {
     #[error(transparent)]
     Device(Failure),
     #[error("{board} did not confirm the command")]
-    NoAnswer { board: String },
+    NoResponse { board: String },
     #[error("the cluster did not confirm the command ({0})")]
     UnconfirmedWrite(Error),
     #[error("the input was pressed, but its release was not confirmed")]

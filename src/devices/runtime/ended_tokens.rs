@@ -25,9 +25,9 @@ pub(super) fn find_commands(
     rows: &[KeyRow],
     is_startup: bool,
 ) -> Vec<TokenCommand> {
-    let access = cluster.auth();
+    let auth = cluster.auth();
     let has_ended = |token: &str| {
-        !access.is_token_valid(token) || (is_startup && access.may_have_expired_unseen(token))
+        !auth.is_token_valid(token) || (is_startup && auth.may_have_expired_unseen(token))
     };
 
     let commands = rows.iter().filter_map(TokenCommand::from_asked);

@@ -81,11 +81,11 @@ impl ClusterFacts {
 
     /// Waits until one of the facts is no longer true.
     async fn outdated(&self, cluster: &Cluster) {
-        let quorum_changed = cluster.wait_current(!self.is_current);
+        let cut_off_changed = cluster.wait_current(!self.is_current);
         let members_changed = cluster.members_changed(&self.members);
         let alarm_changed = cluster.alarm_changed(self.alarm);
         let offline_changed = cluster.wait_on_ticks(|| offline_members(cluster) != self.offline);
-        or(or(quorum_changed, members_changed), or(alarm_changed, offline_changed)).await;
+        or(or(cut_off_changed, members_changed), or(alarm_changed, offline_changed)).await;
     }
 }
 

@@ -69,9 +69,9 @@ pub(super) async fn has_history(
     now: &ResponseHeader,
 ) -> MirrorResult<bool> {
     let Some(sample) = &mark.sample else { return Ok(now.revision >= mark.revision) };
-    let has_gone_back =
+    let is_rolled_back =
         now.revision < mark.revision.max(sample.revision) || now.raft_term < mark.term;
-    if has_gone_back {
+    if is_rolled_back {
         return Ok(false);
     }
 

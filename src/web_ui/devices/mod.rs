@@ -161,7 +161,7 @@ impl DeviceFeed {
         }
 
         let switching = match caller {
-            Caller::Access(grant) if grant.rights.switches_devices() => {
+            Caller::AccessToken(grant) if grant.rights.switches_devices() => {
                 Some((grant.rights.clone(), LimitInputs::default()))
             }
             _ => None,

@@ -18,16 +18,16 @@ fn stopped_server(parent_mode: u32) -> (Server, Cli) {
     server.cli().ok("put lamp on");
     server.terminate();
 
-    give_away(&server.data_dir());
+    give_to_another_user(&server.data_dir());
     fs::set_permissions(server.dir(), Permissions::from_mode(parent_mode)).unwrap();
     let cli = server.cli().current_dir(server.dir());
     (server, cli)
 }
 
-pub(super) fn give_away(path: &Path) {
+pub(super) fn give_to_another_user(path: &Path) {
     lchown(path, Some(OWNER), Some(OWNER)).unwrap();
     for entry in fs::read_dir(path).into_iter().flatten() {
-        give_away(&entry.unwrap().path());
+        give_to_another_user(&entry.unwrap().path());
     }
 }
 

@@ -4,15 +4,15 @@ use solder_base::types::reserved::BROWSER_PREFIX;
 use solder_cluster::auth::Credential;
 use solder_http::Requester;
 
-pub const ACCESS_COOKIE: &str = "solder";
+pub const TOKEN_COOKIE: &str = "solder";
 pub const USER_COOKIE: &str = "solder-user";
 
 /// The header that makes a browser delete its access token.
-pub(super) const DELETE_ACCESS_COOKIE: (&str, &str) =
+pub(super) const DELETE_TOKEN_COOKIE: (&str, &str) =
     ("Set-Cookie", "solder=; Path=/page/; Max-Age=0");
 
 /// Returns the access token of a browser that was connected to the web UI.
-pub(super) fn access_cookie(requester: &Requester<'_>) -> Option<Credential> {
+pub(super) fn token_cookie(requester: &Requester<'_>) -> Option<Credential> {
     parse_credential(requester.header("cookie")?)
 }
 
@@ -37,7 +37,7 @@ fn cookie_value<'a>(cookies: &'a [u8], name: &str) -> Option<&'a str> {
 
 /// Parses the access cookie, whose value has the form of a bearer token: `NAME.SECRET`.
 fn parse_credential(cookies: &[u8]) -> Option<Credential> {
-    let token = cookie_value(cookies, ACCESS_COOKIE)?;
+    let token = cookie_value(cookies, TOKEN_COOKIE)?;
     let header = format!("Bearer {token}");
     let Credential { name, secret } = Credential::from_header(header.as_bytes())?;
 
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_access_cookie_among_other_cookies() {
+    fn finds_the_token_cookie_among_other_cookies() {
         let secret = "0f".repeat(16);
         let header = format!("a=b; solder=my.phone.{secret}; c");
 
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn ignores_missing_and_malformed_access_cookies() {
+    fn ignores_missing_and_malformed_token_cookies() {
         for bad in ["", "solder", "solder=", "solder=my.phone", "other=my.phone.0f", "\u{fffd}"] {
             assert_eq!(parse_credential(bad.as_bytes()), None, "{bad}");
         }

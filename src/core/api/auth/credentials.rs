@@ -7,7 +7,7 @@ use std::time::Instant;
 use solder_cluster::auth::Credential;
 use solder_http::{Closed, Exchange, Requester, ResponseHead};
 
-use super::cookie::{DELETE_ACCESS_COOKIE, access_cookie};
+use super::cookie::{DELETE_TOKEN_COOKIE, token_cookie};
 use crate::codec::text::{NO_SNIFF, text_head};
 use crate::codec::{ApiError, Code, send_error, send_error_with, status};
 use crate::routes::{Credentials, Route};
@@ -51,7 +51,7 @@ pub(super) fn access_token(
 ) -> Option<Credential> {
     match (header, route.credentials()) {
         (Some(header), _) => Credential::from_header(header),
-        (None, Credentials::Cookie) => access_cookie(requester),
+        (None, Credentials::Cookie) => token_cookie(requester),
         (None, _) => None,
     }
 }
@@ -67,7 +67,7 @@ pub async fn send_unauthorized(
         Credentials::Call => send_error(exchange, error).await,
         // The web UI explains what to do. The browser's password prompt would only get in the way.
         Credentials::Cookie => {
-            let text = match access_cookie(&exchange.requester()) {
+            let text = match token_cookie(&exchange.requester()) {
                 Some(_) => INVALID_COOKIE_TEXT,
                 None => b"this device is not connected yet\n",
             };
@@ -96,12 +96,12 @@ pub async fn reject_access_token(
 ) -> Result<(), Closed> {
     let requester = exchange.requester();
     let has_cookie =
-        route.credentials() == Credentials::Cookie && access_cookie(&requester).is_some();
+        route.credentials() == Credentials::Cookie && token_cookie(&requester).is_some();
     if !has_cookie || requester.is_restricted_tls() || requester.is_forwarded() {
         return send_unauthorized(route, exchange, error).await;
     }
 
-    let headers = &[NO_SNIFF, DELETE_ACCESS_COOKIE];
+    let headers = &[NO_SNIFF, DELETE_TOKEN_COOKIE];
     exchange.reply(ResponseHead { headers, ..text_head(error.status()) }, INVALID_COOKIE_TEXT).await
 }
 

@@ -34,7 +34,7 @@ use solder_http::{Closed, Exchange, Requester};
 
 use super::cookie::user_token;
 use super::credentials::{access_token, route_authorization, send_unauthorized};
-use super::permission::{AccessGrant, Caller, UserSession};
+use super::permission::{Caller, TokenGrant, UserSession};
 use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
 use crate::routes::{Credentials, Route};
@@ -62,7 +62,7 @@ impl Api {
         let credential = access_token(route, header, requester);
         let is_presented = header.is_some() || credential.is_some();
         if let Some(credential) = credential
-            && let Some(caller) = self.access_caller(credential)
+            && let Some(caller) = self.token_caller(credential)
         {
             return Ok(caller);
         }
@@ -139,9 +139,9 @@ impl Api {
     }
 
     /// Returns the caller for an access token, or `None` if the credential is not valid.
-    pub(crate) fn access_caller(&self, credential: Credential) -> Option<Caller> {
+    pub(crate) fn token_caller(&self, credential: Credential) -> Option<Caller> {
         let rights = self.member.auth().rights(&credential)?;
-        Some(Caller::Access(Box::new(AccessGrant { credential, rights })))
+        Some(Caller::AccessToken(Box::new(TokenGrant { credential, rights })))
     }
 
     /// Serves a request while authentication is enabled. Identifies the client, and ends a
@@ -156,7 +156,7 @@ impl Api {
             // `self.member` is this request's own handle, and rejects writes until it is
             // authorized. `None` allows them at any auth revision (the version of the users and
             // roles), because access tokens do not depend on users.
-            Caller::Access(_) => self.member.authorize(None),
+            Caller::AccessToken(_) => self.member.authorize(None),
             Caller::Unauthenticated(error) if self.needs_login(&route, &exchange.requester()) => {
                 return send_unauthorized(&route, exchange, &as_401(error)).await;
             }
@@ -192,7 +192,7 @@ impl Api {
         let header = route_authorization(route, requester);
         let header = header.as_deref();
         if let Some(credential) = access_token(route, header, requester)
-            && let Some(caller) = self.access_caller(credential)
+            && let Some(caller) = self.token_caller(credential)
         {
             return caller;
         }

@@ -16,7 +16,7 @@ mod token_rights;
 mod unit_login;
 mod user_roles;
 
-pub use self::cookie::{ACCESS_COOKIE, USER_COOKIE};
+pub use self::cookie::{TOKEN_COOKIE, USER_COOKIE};
 pub use self::credentials::{authorization, reject_access_token, send_unauthorized};
 pub use self::passwords::PasswordChecker;
 pub use self::permission::{Caller, describe_range};

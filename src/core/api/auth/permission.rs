@@ -42,7 +42,7 @@ pub enum Caller {
     Trusted,
     /// Has sent a valid access token.
     #[display("access token {}", _0.credential.token_name())]
-    Access(Box<AccessGrant>),
+    AccessToken(Box<TokenGrant>),
     /// Is logged in as an etcd user.
     #[display("user {}", _0.login.user)]
     User(Box<UserSession>),
@@ -67,7 +67,7 @@ impl Caller {
 }
 
 /// A valid access token and its rights.
-pub struct AccessGrant {
+pub struct TokenGrant {
     pub credential: Credential,
     pub rights: Rights,
 }
@@ -89,7 +89,7 @@ impl Api {
         let is_unmapped = needs.is_unmapped;
         let result = match caller {
             Caller::Trusted => Ok(()),
-            Caller::Access(grant) => self.authorize_access(grant, needs).await,
+            Caller::AccessToken(grant) => self.authorize_token(grant, needs).await,
             // Boxed, because most requests never come here.
             Caller::User(user) => Box::pin(self.authorize_user(user, needs)).await,
             Caller::Unauthenticated(_) if needs.user_rule == UserRule::NoLogin => Ok(()),
@@ -128,7 +128,7 @@ impl Api {
     /// Returns the parts of `prefix` that the client may list, as sorted and disjoint prefixes.
     /// Fails if there are none. A user must be allowed to read the whole prefix.
     pub async fn readable_under(&self, caller: &Caller, prefix: &[u8]) -> ApiResult<Vec<Bytes>> {
-        if let Caller::Access(grant) = caller {
+        if let Caller::AccessToken(grant) = caller {
             let readable = grant.rights.readable_under(prefix);
             if !readable.is_empty() {
                 return Ok(readable);
@@ -150,7 +150,7 @@ impl Api {
     /// reads.
     pub(crate) async fn wait_for_revocation(&self, caller: &Caller) {
         match caller {
-            Caller::Access(grant) => {
+            Caller::AccessToken(grant) => {
                 self.member.auth().wait_rights_changed(&grant.credential, &grant.rights).await;
             }
             Caller::User(user) => {

@@ -4,7 +4,7 @@
 use solder_base::types::{AuthError, Error};
 use solder_cluster::auth::{Need, Rights};
 
-use super::permission::AccessGrant;
+use super::permission::TokenGrant;
 use super::requirements::Needs;
 use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
@@ -18,7 +18,7 @@ impl Api {
     ///    leases. A request that declares no need at all is denied.
     /// 3. The request writes no key that an extension reserves, such as an output's limit.
     /// 4. A token for switching devices commands only the devices that are meant for it.
-    pub(super) async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
+    pub(super) async fn authorize_token(&self, grant: &TokenGrant, needs: Needs) -> ApiResult {
         // A client can send its headers, and the request itself only after the revocation.
         if self.member.auth().rights(&grant.credential).is_none() {
             let is_presented = true;
@@ -50,7 +50,7 @@ impl Api {
 
     /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is
     /// reserved for other clients, and some keys limit the size of their values.
-    fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> ApiResult {
+    fn check_token_limits(&self, grant: &TokenGrant, needs: &Needs) -> ApiResult {
         let name = grant.credential.token_name();
         if let Some(limit) = &needs.exceeded_limit {
             let reason = format!("access token {name} may write {limit}");

@@ -19,7 +19,7 @@ impl Api {
         if !requester.is_forwarded()
             && let Some(credential) = self.member.auth().verify_unit_token(token).await
             && requester.peer_uid().await.is_some_and(may_issue)
-            && let Some(caller) = self.access_caller(credential)
+            && let Some(caller) = self.token_caller(credential)
         {
             return caller;
         }

@@ -86,7 +86,7 @@ impl UnaryHandler for rpc::AuthenticateRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
         let credential = Credential::from_parts(self.name.clone(), &self.password);
         if let Some(credential) = &credential
-            && api.access_caller(credential.clone()).is_some()
+            && api.token_caller(credential.clone()).is_some()
         {
             let token = credential.to_token();
             return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token });

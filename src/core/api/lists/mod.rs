@@ -145,7 +145,7 @@ impl Api {
     async fn audience(&self, caller: &Caller) -> Audience {
         match caller {
             Caller::Trusted => Audience::Trusted,
-            Caller::Access(grant) => Audience::Token {
+            Caller::AccessToken(grant) => Audience::Token {
                 name: grant.credential.token_name().to_owned(),
                 rights: grant.rights.clone(),
             },

@@ -57,10 +57,10 @@ pub(crate) fn ask(
     let clients = &clients(settings, ca);
     let mut responses = MemberResponses::default();
 
-    let listed = responses.unasked(own.iter().map(|own| &own.cluster).chain([backup]));
+    let listed = responses.untried(own.iter().map(|own| &own.cluster).chain([backup]));
     responses.ask_all(clients, listed, own);
 
-    let learned = responses.unasked(responses.received.iter().map(|data| &data.store.cluster));
+    let learned = responses.untried(responses.received.iter().map(|data| &data.store.cluster));
     responses.ask_all(clients, learned, own);
     responses
 }
@@ -88,19 +88,19 @@ impl MemberResponses {
     }
 
     /// The members of these clusters that have neither responded, nor been tried at their URLs.
-    fn unasked<'a>(&self, clusters: impl Iterator<Item = &'a ClusterSummary>) -> Vec<KnownMember> {
-        let mut unasked: Vec<KnownMember> = Vec::new();
+    fn untried<'a>(&self, clusters: impl Iterator<Item = &'a ClusterSummary>) -> Vec<KnownMember> {
+        let mut untried: Vec<KnownMember> = Vec::new();
         for cluster in clusters {
             for (id, row) in cluster.members() {
-                let mut tried = self.failed.iter().map(|(member, _)| member).chain(&unasked);
+                let mut tried = self.failed.iter().map(|(member, _)| member).chain(&untried);
                 let is_tried =
                     tried.any(|other| other.id == id && other.row.peer_urls == row.peer_urls);
                 if !is_tried && !self.received.iter().any(|data| data.id() == id) {
-                    unasked.push(KnownMember { cluster: cluster.id, id, row: row.clone() });
+                    untried.push(KnownMember { cluster: cluster.id, id, row: row.clone() });
                 }
             }
         }
-        unasked
+        untried
     }
 
     fn ask_all(

@@ -61,7 +61,7 @@ impl Survey {
         let incarnation = data_dir::inspect(&settings.data_dir, board::incarnation);
         let is_complete = !latest.is_empty()
             && (responses.others(incarnation).next().is_some()
-                || related.is_some_and(|own| is_only_witness(own, backup)))
+                || related.is_some_and(|own| knows_all_revocations(own, backup)))
             && latest.iter().all(|copy| has_read_quorum(copy, related, incarnation, &responses));
 
         let revisions = remote().chain(own.map(|own| &own.store)).map(|store| store.revision);
@@ -99,7 +99,7 @@ impl Survey {
 
 /// Whether no other board can know of a revocation. Even the only voter cannot rule that out,
 /// because a learner may have been recovered without it. Nor can data from an earlier restore.
-fn is_only_witness(own: &Predecessor, backup: &Backup) -> bool {
+fn knows_all_revocations(own: &Predecessor, backup: &Backup) -> bool {
     own.cluster.boards.len() <= 1 && own.cluster.id == backup.cluster.id
 }
 

@@ -24,11 +24,11 @@ pub enum Bug {
     PersistedByIndexAlone,
     /// raft: an entry of an older term is committed by counting replicas (Raft thesis figure 3.7).
     CommitOlderTerm,
-    /// raft: a new leader answers reads before it has committed in its term.
+    /// raft: a new leader serves reads before it has committed in its term.
     StaleReadAfterElection,
     /// raft: a read is served by a round of heartbeats that began before the read arrived.
     ReadByEarlierRound,
-    /// raft: a leader answers reads without asking its peers, because its lease has not expired
+    /// raft: a leader serves reads without asking its peers, because its lease has not expired
     /// according to its own ticks.
     ReadFromPausedLeader,
     /// store: the applied index is not written in the transaction with the data.

@@ -29,7 +29,7 @@ impl ReservePurpose {
     pub fn limit_bytes(self) -> u64 {
         match self {
             ReservePurpose::SafeCommand | ReservePurpose::RepeatedCommand => 64 << 10,
-            // Enough to answer all commands that one board can send.
+            // Enough to respond to all commands that one board can send.
             ReservePurpose::CommandResult => 1 << 20,
             ReservePurpose::Report => 256 << 10,
         }

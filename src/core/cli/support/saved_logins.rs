@@ -91,8 +91,8 @@ impl SavedLogins {
     pub(crate) fn update<T>(change: impl FnOnce(&mut SavedLogins) -> CliResult<T>) -> CliResult<T> {
         let dir = config_dir()?;
         let _lock = lock(&dir).map_err(|error| CliError::file(&dir, &error))?;
-        set_aside_if_damaged::<LoginList>(&dir.join(ALL_FILE))?;
-        set_aside_if_damaged::<Login>(&dir.join(SELECTED_FILE))?;
+        back_up_if_damaged::<LoginList>(&dir.join(ALL_FILE))?;
+        back_up_if_damaged::<Login>(&dir.join(SELECTED_FILE))?;
 
         let mut saved = SavedLogins::load()?;
         let had_selected = saved.has_selected;
@@ -228,7 +228,7 @@ fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
 }
 
 /// Renames a file that is not a valid `T`. It may still hold the only copy of a secret.
-fn set_aside_if_damaged<T: DeserializeOwned>(path: &Path) -> CliResult {
+fn back_up_if_damaged<T: DeserializeOwned>(path: &Path) -> CliResult {
     if let Err(FileError::Damaged(_, reason)) = read_toml::<T>(path) {
         let backup = with_suffix(path, &format!(".damaged-{:08x}", fastrand::u32(..)));
         rename_durably(path, &backup).map_err(|error| CliError::file(path, &error))?;

@@ -14,7 +14,7 @@ use super::systemctl;
 
 pub type Variables = BTreeMap<String, String>;
 
-const BLANKS: &[u8] = b" \t";
+const SPACES: &[u8] = b" \t";
 const LINE_BREAKS: &[u8] = b"\r\n";
 
 /// Before version 254, a backslash at the end of a comment hides the next line too.
@@ -83,7 +83,7 @@ impl Parser<'_> {
 
     fn line(&mut self) -> Option<Assignment> {
         let start = self.position;
-        while self.next_of(BLANKS).is_some() {}
+        while self.next_of(SPACES).is_some() {}
         if self.next_of(b"#;").is_some() {
             self.skip_comment();
             return None;
@@ -109,7 +109,7 @@ impl Parser<'_> {
     fn value(&mut self) -> Vec<u8> {
         let mut value = Vec::new();
         while let Some(byte) = self.next_of(b" \t'\"") {
-            if !BLANKS.contains(&byte) {
+            if !SPACES.contains(&byte) {
                 self.quoted(byte, &mut value);
             }
         }
@@ -117,7 +117,7 @@ impl Parser<'_> {
         let mut trimmed_len = value.len();
         while let Some(byte) = self.next_in_line() {
             value.extend(if byte == b'\\' { self.next_in_line() } else { Some(byte) });
-            if !BLANKS.contains(&byte) {
+            if !SPACES.contains(&byte) {
                 trimmed_len = value.len();
             }
         }

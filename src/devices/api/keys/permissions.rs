@@ -140,7 +140,7 @@ pub(crate) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String
         Caller::Trusted | Caller::Unauthenticated(_) => {
             format!("{anonymous} on {}", api.member.name())
         }
-        Caller::Access(grant) => client_of_token(grant.credential.token_name()),
+        Caller::AccessToken(grant) => client_of_token(grant.credential.token_name()),
         Caller::User(user) => format!("user {}", user.login.user),
     }
 }

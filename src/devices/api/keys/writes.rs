@@ -173,7 +173,7 @@ async fn write_commands(
     };
     let Some(named) = named else {
         // A command without its author would outlive the revocation of the token.
-        if matches!(caller, Caller::Access(grant) if !grant.rights.is_unrestricted()) {
+        if matches!(caller, Caller::AccessToken(grant) if !grant.rights.is_unrestricted()) {
             let reason = "the transaction has too many operations, because each device command \
                           counts twice for this access token. Split it";
             return Err(ApiError::new(Code::InvalidArgument, reason));

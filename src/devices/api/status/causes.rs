@@ -198,7 +198,7 @@ fn why_unreported<'a>(
 
     match state.health {
         _ if is_board_offline(&causes.status.boards, &name.board) => outage,
-        Health::Away => {
+        Health::Offline => {
             let not_running = || causes.find(&name.board, DEVICES_NOT_RUNNING);
             outage.or(causes.blocker).or_else(not_running).or_else(|| causes.outage(here))
         }

@@ -70,7 +70,7 @@ impl DeviceStatus {
     pub(crate) fn contact_problem(&self, boards: &[BoardStatus]) -> Option<DeviceProblem> {
         if is_board_offline(boards, &self.board) {
             Some(DeviceProblem::BoardOffline)
-        } else if self.state.as_ref().is_some_and(|state| state.health == Health::Away) {
+        } else if self.state.as_ref().is_some_and(|state| state.health == Health::Offline) {
             Some(DeviceProblem::OutOfDate)
         } else {
             None

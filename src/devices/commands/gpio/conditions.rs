@@ -123,10 +123,10 @@ pub(super) fn readings(conditions: &[RuleCondition], overview: &Overview) -> Str
         let Some(state) = state_of(device, overview) else { continue };
         let reading = match state.health {
             Health::Healthy => format!("{device}: {}", rounded_with_unit(state)),
-            Health::Away if state.is_usable_set_point() => {
+            Health::Offline if state.is_usable_set_point() => {
                 format!("{device}: {}, offline", rounded_with_unit(state))
             }
-            Health::Failed | Health::Away => format!("{device}: unknown"),
+            Health::Failed | Health::Offline => format!("{device}: unknown"),
         };
         if !readings.contains(&reading) {
             readings.push(reading);

@@ -50,10 +50,10 @@ fn require_current_state(device: &DeviceName, state: &DeviceState) -> CliResult 
     let reason = &state.reason;
     let message = match state.health {
         Health::Healthy => return Ok(()),
-        Health::Away if state.is_known() => {
+        Health::Offline if state.is_known() => {
             format!("{device} was last seen as {}: {reason}", with_unit(state))
         }
-        Health::Failed | Health::Away => format!("{device} has no state: {reason}"),
+        Health::Failed | Health::Offline => format!("{device} has no state: {reason}"),
     };
     Err(CliError::other(message))
 }

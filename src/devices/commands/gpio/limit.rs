@@ -297,7 +297,7 @@ async fn wait_for_report(
     while started.elapsed() < CONFIRM_TIMEOUT {
         // A failed read is retried. Its error would wrongly suggest that the write had failed.
         if let Ok(state) = requests::device_state(session, output).await
-            && state.health != Health::Away
+            && state.health != Health::Offline
         {
             let control = state.control.unwrap_or_default();
             if is_expected(&control) {
@@ -317,7 +317,7 @@ fn trip_reason(control: &Control) -> Option<&str> {
 
 /// Describes what the stored limit of an output is doing.
 pub(super) fn status(state: &DeviceState) -> String {
-    if state.health == Health::Away {
+    if state.health == Health::Offline {
         return format!("unknown: {}", state.reason);
     }
 

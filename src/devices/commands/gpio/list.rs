@@ -231,7 +231,7 @@ fn notes_column(state: &DeviceState, layout: Layout) -> String {
     if let Some(range) = &state.number {
         notes.push(range.describe(&state.unit));
     }
-    if state.health == Health::Away && state.is_known() {
+    if state.health == Health::Offline && state.is_known() {
         notes.push(format!("{} (last known state)", state.reason));
     } else if !state.reason.is_empty() {
         notes.push(state.reason.clone());

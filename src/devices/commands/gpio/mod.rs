@@ -1,8 +1,7 @@
 //! `solder gpio`: reads and switches the devices and GPIO lines of any board.
 //!
 //! A *device* is a named input, output or sensor, such as `kitchen/lamp`. [`solder_device_logic`]
-//! defines free lines and wires. A board is *away* while it is offline. The `Overview` is the
-//! server's report on all devices and boards.
+//! defines free lines and wires. The `Overview` is the server's report on all devices and boards.
 //!
 //! Most subcommands have a module of their own. They switch outputs through `requests`, and edit
 //! rules and limits through `output_key`.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 use solder_base::input::write_duration;
 use solder_cli::{Format, Output, Report};
-use solder_device_logic::{Action, Command, Control, Level, Opinion, Priority};
+use solder_device_logic::{Action, Command, Control, Level, Priority, PriorityRow};
 
 use super::numeric_value;
 use super::requests::UserCommand;
@@ -59,21 +59,21 @@ impl CommandResponse {
         self.control.as_ref()?.longest_on_ms.map(Duration::from_millis)
     }
 
-    /// See `Opinion::then`.
+    /// See `PriorityRow::then`.
     fn after_timed_off(&self, command: &UserCommand) -> Option<&str> {
         let Some(Command::Action(Action::Timed(Level::OFF, _))) = command.parsed else {
             return None;
         };
 
-        let held = self.opinion(Priority::Override).filter(|held| !held.end().is_empty())?;
+        let held = self.row(Priority::Override).filter(|held| !held.end().is_empty())?;
         if held.then.is_empty() {
             // A board with version 0.4 does not say that an output without rules stays off.
-            return self.opinion(Priority::Rules).is_none().then_some(Opinion::STAYS_OFF);
+            return self.row(Priority::Rules).is_none().then_some(PriorityRow::STAYS_OFF);
         }
         Some(&held.then)
     }
 
-    fn opinion(&self, priority: Priority) -> Option<&Opinion> {
+    fn row(&self, priority: Priority) -> Option<&PriorityRow> {
         self.control.as_ref()?.row(priority)
     }
 }
@@ -104,7 +104,7 @@ pub(super) struct CommandReport<'a> {
 impl<'a> CommandReport<'a> {
     pub(super) fn new(command: &'a UserCommand, response: &'a CommandResponse) -> Self {
         let state = (!response.pending).then_some(response.state.as_str());
-        let held = response.opinion(Priority::Override);
+        let held = response.row(Priority::Override);
         let duration_ms = match command.parsed {
             Some(Command::Action(Action::Timed(_, duration))) => {
                 Some(duration.min(response.longest_on().unwrap_or(duration)).as_millis())
@@ -133,8 +133,8 @@ impl<'a> CommandReport<'a> {
             return format!("{state} for at most {longest} in total, because of its longest-on");
         }
 
-        let end = self.response.opinion(Priority::Override).map(Opinion::end).unwrap_or_default();
-        let has_rules = self.response.opinion(Priority::Rules).is_some();
+        let end = self.response.row(Priority::Override).map(PriorityRow::end).unwrap_or_default();
+        let has_rules = self.response.row(Priority::Rules).is_some();
 
         match self.parsed {
             // Without rules, the duration already says when the command ends.

@@ -10,17 +10,17 @@
 //!    5 last command  -
 //! ```
 //!
-//! The output's board makes the decision, and reports it as a `Control` with one `Opinion` for each
-//! priority. The first priority that wants a level decides. This module only adds the stored rules
-//! and the current readings.
+//! The output's board makes the decision, and reports it as a `Control` with one `PriorityRow` for
+//! each priority. The first priority that wants a level decides. This module only adds the stored
+//! rules and the current readings.
 
 use std::collections::BTreeSet;
 
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Combine, Control, DeviceName, DeviceState, Health, Opinion, Overview, Priority, RuleCondition,
-    RuleConditionStatus,
+    Combine, Control, DeviceName, DeviceState, Health, Overview, Priority, PriorityRow,
+    RuleCondition, RuleConditionStatus,
 };
 use solder_process::CliResult;
 
@@ -50,20 +50,20 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
 
 /// Returns `None` if the board is offline.
 fn control_of(state: &DeviceState) -> Option<Control> {
-    if state.health == Health::Away {
+    if state.health == Health::Offline {
         return None;
     }
     if state.control.is_some() {
         return state.control.clone();
     }
 
-    // A board omits the table while nothing but the last command has an opinion.
+    // A board omits the table while nothing but the last command wants a level.
     let level = state.state.clone();
-    let last_command = Opinion {
+    let last_command = PriorityRow {
         priority: Priority::Command,
         level: level.clone(),
         reason: state.by.clone(),
-        ..Opinion::default()
+        ..PriorityRow::default()
     };
     Some(Control {
         level,
@@ -115,7 +115,7 @@ impl Explanation<'_> {
         if control.level != *level {
             headline = format!("{headline}, but should be {}", control.level);
         }
-        match control.row(control.decided_by).map(describe_opinion) {
+        match control.row(control.decided_by).map(describe_row) {
             Some(reason) if !reason.is_empty() => format!("{headline}: {reason}"),
             _ => headline,
         }
@@ -125,8 +125,8 @@ impl Explanation<'_> {
     fn table(&self) -> Vec<[String; 3]> {
         let mut rows = vec![["   PRIORITY", "WANTS", "REASON"].map(str::to_owned)];
         for (priority, name) in PRIORITIES {
-            let wants = match self.opinion(priority) {
-                Some(opinion) if !opinion.level.is_empty() => &opinion.level,
+            let wants = match self.row(priority) {
+                Some(row) if !row.level.is_empty() => &row.level,
                 _ if self.control.is_none() => "?",
                 _ => "-",
             };
@@ -139,7 +139,7 @@ impl Explanation<'_> {
         rows
     }
 
-    fn opinion(&self, priority: Priority) -> Option<&Opinion> {
+    fn row(&self, priority: Priority) -> Option<&PriorityRow> {
         self.control.as_ref()?.row(priority)
     }
 
@@ -165,7 +165,7 @@ impl Explanation<'_> {
             Priority::Safety | Priority::Override | Priority::Command => Vec::new(),
         };
         if details.is_empty() {
-            Vec::from_iter(self.opinion(priority).map(describe_opinion))
+            Vec::from_iter(self.row(priority).map(describe_row))
         } else {
             details
         }
@@ -284,9 +284,9 @@ impl Explanation<'_> {
     }
 }
 
-/// The reason for an opinion, and its end if it has one.
-fn describe_opinion(opinion: &Opinion) -> String {
-    let reason = describe_cause(&opinion.reason);
-    let end = opinion.end();
+/// The reason in a row, and its end if it has one.
+fn describe_row(row: &PriorityRow) -> String {
+    let reason = describe_cause(&row.reason);
+    let end = row.end();
     if end.is_empty() { reason.to_owned() } else { format!("{reason}, {end}") }
 }

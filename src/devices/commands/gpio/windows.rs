@@ -105,7 +105,7 @@ fn length(window: &Window) -> Option<Duration> {
 /// A board checks its clock only once it has a use for it, so wait until it reports the rule.
 async fn needs_clock(key: &OutputKey, session: &Session) -> bool {
     while let Ok(state) = requests::device_state(session, &key.output).await
-        && state.health != Health::Away
+        && state.health != Health::Offline
     {
         if state.progress.contains_key(&key.part.automation_id()) {
             return state.control.is_some_and(|control| control.needs_clock);

@@ -36,15 +36,15 @@ impl Controller {
 
     /// Tells whether `when-cut-off` makes this output reject commands from other machines now.
     pub fn is_wires_only(&self, name: &str) -> bool {
-        !self.link.has_quorum()
+        !self.link.is_current()
             && self
                 .devices
                 .output(name)
                 .is_some_and(|output| output.settings().wires_only_when_cut_off)
     }
 
-    /// Starts a command that was given on this board. [`Effect::Reply`] answers it, unless it is
-    /// rejected here.
+    /// Starts a command that was given on this board. [`Effect::Reply`] responds to it, unless it
+    /// is rejected here.
     pub fn command(
         &mut self,
         now: Duration,
@@ -77,7 +77,7 @@ impl Controller {
         self.start_command(now, name, action, cause, Some(Waiter::Pin(id)), Timing::Live)
     }
 
-    /// Sets a virtual number for a client of this board. [`Effect::Reply`] answers the command,
+    /// Sets a virtual number for a client of this board. [`Effect::Reply`] responds to the command,
     /// unless it is rejected here.
     pub fn set_number(
         &mut self,
@@ -89,7 +89,12 @@ impl Controller {
     ) -> Result<(), Failure> {
         self.check_has_no_topic(name)?;
         self.apply_number(now, name, value, by, None)?;
-        self.effects.extend(self.replies.answer_number(now, id, &self.devices[name], &self.link));
+        self.effects.extend(self.replies.respond_to_number(
+            now,
+            id,
+            &self.devices[name],
+            &self.link,
+        ));
         Ok(())
     }
 

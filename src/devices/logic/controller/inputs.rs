@@ -256,7 +256,7 @@ impl Controller {
         if self.link.is_connected() && self.freshness.take_due_reread(timer) {
             self.link.request_sync();
         }
-        if self.link.has_quorum() {
+        if self.link.is_current() {
             let checks = self.freshness.due_checks(timer);
             self.effects.extend(checks.into_iter().map(Effect::CheckReports));
         }

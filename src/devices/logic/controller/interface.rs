@@ -92,7 +92,7 @@ pub enum Effect {
     SaveGuards(Guards),
     /// Replace the counts of restarts, so that they survive a power cut: `restarts_saved`.
     SaveRestarts(RestartCounts),
-    /// Answer the local command with this ID.
+    /// Respond to the local command with this ID.
     Reply {
         id: u64,
         outcome: Outcome,

@@ -4,7 +4,7 @@
 //! ```text
 //!   1 safety settings -.
 //!   2 limit -----------+
-//!   3 override --------+--> the first opinion --> driver --> confirmed level --> report
+//!   3 override --------+--> first wanted level --> driver --> confirmed level --> report
 //!   4 rules -----------+
 //!   5 last command ----'
 //! ```
@@ -118,7 +118,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be
+    /// Starts at time zero, cut off. `rows` come from this board's own store, which may be
     /// out of date. `local` is the newest state in its state files, and `durable` is the content of
     /// the file that survives a power cut.
     pub fn new(

@@ -34,13 +34,13 @@ impl Controller {
 
         effects.extend(guards.poll(timer));
         let save = state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer));
-        self.rewind.has_news |= save.is_some();
+        self.rewind.may_have_changed |= save.is_some();
         effects.extend(save);
         effects.extend(publisher.poll_lease(devices, board, timer));
         effects.extend(publisher.poll_write(devices, guards, board, timer));
     }
 
-    /// Takes the results of all outputs. A local command that has not succeeded is answered
+    /// Takes the results of all outputs. A local command that has not succeeded gets its response
     /// immediately.
     fn collect_results(&mut self, timer: &mut Deadlines) {
         let now = timer.now();
@@ -71,7 +71,7 @@ impl Controller {
                 device.set_error(&outcome);
                 device.mark_changed(Urgency::Immediate);
 
-                self.effects.extend(self.replies.answer(now, id, device, outcome));
+                self.effects.extend(self.replies.respond(now, id, device, outcome));
             }
         }
     }

@@ -46,7 +46,7 @@ pub(super) struct RewindState {
     /// By device name.
     kept: BTreeMap<String, Kept>,
     /// The outputs may have changed since `take_known_outputs`.
-    pub(super) has_news: bool,
+    pub(super) may_have_changed: bool,
 }
 
 impl Controller {
@@ -172,7 +172,7 @@ impl Controller {
 
     /// Returns what the next start should get in `Config::known`, if that may have changed.
     pub fn take_known_outputs(&mut self) -> Option<KnownOutputs> {
-        if !mem::take(&mut self.rewind.has_news) {
+        if !mem::take(&mut self.rewind.may_have_changed) {
             return None;
         }
 

@@ -223,7 +223,7 @@ impl Controller {
                 continue;
             };
 
-            if output.runs_without_quorum() {
+            if output.runs_while_cut_off() {
                 let remote = output.inputs().filter(|input| input.board != self.config.board);
                 let wires: Vec<KeyPart> = remote.cloned().map(KeyPart::Wire).collect();
                 for part in &wires {

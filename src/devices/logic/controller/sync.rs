@@ -64,7 +64,7 @@ impl Controller {
 
         self.replay_snapshot(now, rows, &previous_keys, timing);
         self.link.finish_sync();
-        self.rewind.has_news = true;
+        self.rewind.may_have_changed = true;
 
         self.publisher.retry_writes(&mut self.devices, &self.keys);
 
@@ -174,7 +174,7 @@ impl Controller {
         }
 
         let name = &device.name;
-        self.rewind.has_news |= rewind::is_recorded(&part);
+        self.rewind.may_have_changed |= rewind::is_recorded(&part);
         match part {
             KeyPart::Set => self.handle_set_key(now, name, Timing::Live),
             KeyPart::Press if row.tombstone => self.release_press(name),
@@ -203,7 +203,7 @@ impl Controller {
                     self.load_automations(now, name);
                 }
                 if let Some(output) = self.devices.output_mut(name) {
-                    output.excuse_restart();
+                    output.discount_restart();
                 }
             }
             KeyPart::Info => {
@@ -218,8 +218,8 @@ impl Controller {
 
     /// Tells the controller whether this board receives the cluster's changes. `since` may be in
     /// the past, because a contact with the leader does not count if it has brought no changes.
-    pub fn set_quorum(&mut self, since: Duration, has_quorum: bool) {
-        if self.link.update_quorum(since, has_quorum) {
+    pub fn set_current(&mut self, since: Duration, is_current: bool) {
+        if self.link.update_current(since, is_current) {
             self.freshness.check_all_now();
             self.publisher.retry_writes(&mut self.devices, &self.keys);
         }
@@ -249,7 +249,7 @@ impl Controller {
         }
     }
 
-    /// Requests the keys when they are needed and there is a quorum.
+    /// Requests the keys when they are needed and the board is current.
     pub(super) fn poll_link(&mut self, timer: &mut Deadlines) {
         if self.link.is_outage_long(timer) {
             self.watch_lost();

@@ -26,7 +26,7 @@ use super::{AmbiguousWindow, AutomationError, DeviceName, Overview, RuleConditio
 const NO_BOARD: &str = ".";
 
 const SEPARATORS: [&str; 4] = [" and ", " while ", "&&", ";"];
-/// Bounds the readings of one text. That leaves room for these words in names and lists of days.
+/// Bounds the readings of one text. That still allows these words in names and lists of days.
 const SEPARATORS_MAX: usize = 4 * CONDITIONS_MAX;
 
 /// Conditions whose devices have the names that were typed.

@@ -37,7 +37,7 @@ pub struct DeviceRegistry {
     members: BTreeMap<String, String>,
     /// The IDs of the members that are offline. Their reports have yet to expire.
     offline: BTreeSet<String>,
-    /// This server has no quorum, so it receives no updates from other boards.
+    /// This server is cut off, so it receives no updates from other boards.
     is_cut_off: bool,
     /// The most severe alarm of the cluster.
     alarm: Option<AlarmKind>,

@@ -102,7 +102,7 @@ impl DeviceRegistry {
         state.limit = device.limit.clone();
 
         if !is_local && let Some(reason) = self.stale_reason(&name.board, has_report, &state) {
-            state.health = Health::Away;
+            state.health = Health::Offline;
             state.reason = reason;
             state.progress = AutomationStatuses::default();
             state.control = None;
@@ -114,7 +114,7 @@ impl DeviceRegistry {
         }
 
         if let Some(mut waiting) = self.waiting_command(name) {
-            if state.health == Health::Away {
+            if state.health == Health::Offline {
                 waiting.why = state.reason.clone();
             }
             state.wanted = Some(waiting);

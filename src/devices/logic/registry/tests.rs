@@ -36,13 +36,13 @@ fn summary(registry: &DeviceRegistry, name: &DeviceName) -> String {
 fn distinguishes_offline_boards_from_removed_devices() {
     let mut registry = DeviceRegistry::new(None);
     registry.apply_list("kitchen", list(&["lamp", "fan"]));
-    assert_eq!(summary(&registry, &lamp()), "Away unknown", "this server has not seen it");
+    assert_eq!(summary(&registry, &lamp()), "Offline unknown", "this server has not seen it");
 
     registry.apply_key(&lamp(), Revision(5), KeyPart::Info, Some(&report("on", 0)));
     assert_eq!(summary(&registry, &lamp()), "Healthy on");
 
     registry.apply_key(&lamp(), Revision(6), KeyPart::Info, None);
-    assert_eq!(summary(&registry, &lamp()), "Away on", "what was seen last");
+    assert_eq!(summary(&registry, &lamp()), "Offline on", "what was seen last");
 
     registry.take_changed();
     registry.apply_list("kitchen", list(&["fan"]));
@@ -66,12 +66,15 @@ fn infers_the_devices_of_v0_1_boards_from_their_reports() {
 
     registry.take_changed();
     registry.apply_key(&fan, Revision(6), KeyPart::Info, None);
-    assert_eq!([summary(&registry, &lamp()), summary(&registry, &fan)], ["Away on", "Away on"]);
+    assert_eq!(
+        [summary(&registry, &lamp()), summary(&registry, &fan)],
+        ["Offline on", "Offline on"]
+    );
     assert_eq!(registry.take_changed().devices.len(), 2);
 
     // Only their reports show whether they have seen a command.
     registry.apply_key(&lamp(), Revision(7), KeyPart::Set, Some(b"off"));
-    assert_eq!(summary(&registry, &lamp()), "Away on, off waits by ");
+    assert_eq!(summary(&registry, &lamp()), "Offline on, off waits by ");
 }
 
 #[test]
@@ -86,7 +89,7 @@ fn infers_the_devices_of_offline_v0_1_boards_from_their_lines() {
     let list = |user: &str| Some(BoardList { lines: vec![line(user)], ..BoardList::default() });
 
     registry.apply_list("kitchen", list("solder lamp"));
-    assert_eq!(summary(&registry, &lamp()), "Away unknown");
+    assert_eq!(summary(&registry, &lamp()), "Offline unknown");
     assert_eq!(
         registry.devices().map(|(name, state)| (name, state.line)).collect::<Vec<_>>(),
         [(lamp(), "GPIO17".into())]
@@ -113,7 +116,7 @@ fn a_board_that_was_removed_from_the_cluster_has_no_devices() {
     registry.set_members(members(&[("7", "kitchen"), ("8", "attic")]));
     assert_eq!(
         [summary(&registry, &lamp()), summary(&registry, &fan)],
-        ["Away unknown", "Away on"]
+        ["Offline unknown", "Offline on"]
     );
 
     registry.take_changed();
@@ -130,7 +133,7 @@ fn a_command_waits_until_its_board_has_seen_it() {
 
     registry.apply_key(&lamp(), Revision(5), KeyPart::Asked, Some(b"phone"));
     registry.apply_key(&lamp(), Revision(5), KeyPart::Set, Some(b"on"));
-    assert_eq!(summary(&registry, &lamp()), "Away unknown, on waits by phone");
+    assert_eq!(summary(&registry, &lamp()), "Offline unknown, on waits by phone");
 
     registry.apply_key(&lamp(), Revision(6), KeyPart::Info, Some(&report("off", 4)));
     assert_eq!(summary(&registry, &lamp()), "Healthy off, on waits by phone");
@@ -138,14 +141,14 @@ fn a_command_waits_until_its_board_has_seen_it() {
     registry.apply_key(&lamp(), Revision(7), KeyPart::Reason, Some(b"phone"));
     registry.apply_key(&lamp(), Revision(7), KeyPart::Info, Some(&report("on", 5)));
     registry.apply_key(&lamp(), Revision(8), KeyPart::Info, None);
-    assert_eq!(summary(&registry, &lamp()), "Away on");
+    assert_eq!(summary(&registry, &lamp()), "Offline on");
 
     // A server that starts now derives the same state from the keys.
     let mut registry = DeviceRegistry::new(None);
     registry.apply_list("kitchen", list(&["lamp"]));
     registry.apply_key(&lamp(), Revision(5), KeyPart::Set, Some(b"on"));
     registry.apply_key(&lamp(), Revision(7), KeyPart::Reason, Some(b"phone"));
-    assert_eq!(summary(&registry, &lamp()), "Away unknown");
+    assert_eq!(summary(&registry, &lamp()), "Offline unknown");
 }
 
 #[test]
@@ -167,7 +170,7 @@ fn a_server_that_is_cut_off_knows_only_its_own_board() {
     registry.set_cut_off(true);
     assert_eq!(
         [summary(&registry, &lamp()), summary(&registry, &bell)],
-        ["Away on", "Healthy off"]
+        ["Offline on", "Healthy off"]
     );
     assert!(registry.take_changed().devices.contains(&lamp()));
     assert!(!registry.is_online("kitchen") && registry.is_online("hall"));

@@ -1,6 +1,6 @@
 //! Decides whether a command for another board may be sent, and in which form.
 //!
-//! These checks reject only what the board could not answer itself, and numbers that are out of
+//! These checks reject only what the board could not reject itself, and numbers that are out of
 //! range. Limits and safety settings are checked by the output's board.
 
 use solder_base::types::ReservePurpose;
@@ -50,7 +50,7 @@ pub(super) fn is_reading(registry: &DeviceRegistry, device: &DeviceName) -> bool
 
 pub(super) fn is_offline(registry: &DeviceRegistry, device: &DeviceName) -> bool {
     if let Some(state) = registry.state(device) {
-        return state.health == Health::Away;
+        return state.health == Health::Offline;
     }
 
     // A free line has no state, so judge by the board's devices, if it has any.

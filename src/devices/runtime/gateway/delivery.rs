@@ -58,7 +58,7 @@ pub(super) enum Payload {
 /// How a command is written to the keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
-    /// On a lease. The board claims and answers the command.
+    /// On a lease. The board claims the command and responds to it.
     Claimed,
     /// On a lease, but not claimed. This is for presses.
     Leased,
@@ -109,11 +109,11 @@ impl<'a> OutgoingCommand<'a> {
         Ok(())
     }
 
-    /// A board that claims commands answers them explicitly. Otherwise the result is inferred from
-    /// the reported state.
+    /// A board that claims commands responds to them explicitly. Otherwise the result is inferred
+    /// from the reported state.
     fn confirmation(&self) -> Confirmation {
         if self.delivery == Delivery::Claimed {
-            return Confirmation::Answer;
+            return Confirmation::Outcome;
         }
 
         match self.payload {
@@ -183,9 +183,9 @@ impl Gateway<'_> {
         loop {
             step = match step {
                 NextStep::Wait(timeout) => {
-                    let answer = within(timeout, next_outcome(&command, &mut reports)).await;
-                    if let Some(answer) = answer {
-                        return Ok(answer);
+                    let outcome = within(timeout, next_outcome(&command, &mut reports)).await;
+                    if let Some(outcome) = outcome {
+                        return Ok(outcome);
                     }
                     command.timed_out()
                 }
@@ -208,7 +208,7 @@ impl Gateway<'_> {
                     }
                     NextStep::ReportUnconfirmed
                 }
-                NextStep::ReportUnconfirmed => return Err(Uncertainty::NoAnswer { board }.into()),
+                NextStep::ReportUnconfirmed => return Err(Uncertainty::NoResponse { board }.into()),
             }
         }
     }
@@ -272,8 +272,8 @@ impl Gateway<'_> {
     }
 }
 
-/// Waits for the report that answers a command. It waits forever if the watch has failed, so the
-/// command times out.
+/// Waits for the report with the outcome of a command. It waits forever if the watch has failed, so
+/// the command times out.
 async fn next_outcome(
     command: &RemoteCommand,
     reports: &mut Option<WatchStream>,

@@ -6,10 +6,7 @@
 //!
 //! The other boards stand by, each with its own client ID. They send queries to
 //! `solder/publisher-query`, and the publisher replies on `solder/publisher-reply`. A board takes
-//! over if no reply arrives, or if it has a quorum and the publisher does not.
-//!
-//! "Has a quorum" stands for `Cluster::is_current`: the board receives and applies the cluster's
-//! changes.
+//! over if no reply arrives, or if it is current and the publisher is cut off.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +18,7 @@ use super::reconciler::{Message, OFFLINE, ONLINE};
 use super::session::{BrokerSession, IncomingMessage};
 use super::topics::Topics;
 
-/// The time between two queries. The shorter time applies while the publisher lacks a quorum.
+/// The time between two queries. The shorter time applies while the publisher is cut off.
 const QUERY_INTERVAL: Duration = Duration::from_secs(4);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -35,7 +32,8 @@ const VACANCY_TIMEOUT: Duration = Duration::from_millis(300);
 struct PublisherReply {
     board: String,
     member: String,
-    quorum: bool,
+    #[serde(rename = "quorum")]
+    is_current: bool,
 }
 
 impl PublisherReply {
@@ -57,7 +55,7 @@ pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
     let reply = PublisherReply {
         board: cluster.name(),
         member: cluster.id().to_string(),
-        quorum: cluster.is_current(),
+        is_current: cluster.is_current(),
     };
 
     let payload = serde_json::to_string(&reply).expect("strings and booleans always serialize");
@@ -74,7 +72,7 @@ pub(super) async fn stand_by(
     let mut is_online = is_publisher_online(session, topics).await?;
 
     let mut logged_board = String::new();
-    let mut lacked_quorum_before = false;
+    let mut was_cut_off = false;
     loop {
         let Some(reply) = query_publisher(session, cluster, topics, is_online).await? else {
             return Ok(StandbyEnd::TakeOver);
@@ -83,13 +81,13 @@ pub(super) async fn stand_by(
             return Ok(StandbyEnd::ClonedBoard(reply.board));
         }
 
-        // Take over if this board has a quorum and the publisher does not.
+        // Take over if this board is current and the publisher is cut off.
         // Require two such replies in a row, so that a Raft election does not move the publisher.
-        let publisher_lacks_quorum = !reply.quorum && cluster.is_current();
-        if publisher_lacks_quorum && lacked_quorum_before {
+        let is_publisher_cut_off = !reply.is_current && cluster.is_current();
+        if is_publisher_cut_off && was_cut_off {
             return Ok(StandbyEnd::TakeOver);
         }
-        lacked_quorum_before = publisher_lacks_quorum;
+        was_cut_off = is_publisher_cut_off;
 
         if logged_board != reply.board {
             log::info!(
@@ -99,7 +97,7 @@ pub(super) async fn stand_by(
             logged_board = reply.board;
         }
 
-        let interval = if publisher_lacks_quorum { RECHECK_INTERVAL } else { QUERY_INTERVAL };
+        let interval = if is_publisher_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL };
         is_online = stays_online(session, interval).await?;
     }
 }

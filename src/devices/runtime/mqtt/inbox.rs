@@ -101,7 +101,7 @@ impl Inbox {
         self.update_due_at();
     }
 
-    /// The broker has answered the subscription to a topic.
+    /// The broker has responded to the subscription to a topic.
     pub fn subscribed(&mut self, now: Instant, topic: &str, is_granted: bool) {
         self.visit_readers(topic, |device| device.subscribed(now, topic, is_granted));
     }

@@ -75,7 +75,7 @@ pub(super) struct BrokerSession {
     received: Vec<IncomingMessage>,
 }
 
-/// Answers the messages on one topic, whatever else the session is doing.
+/// Responds to the messages on one topic, whatever else the session is doing.
 pub(super) struct Responder {
     pub(super) topic: String,
     pub(super) reply: Box<dyn Fn() -> Message>,
@@ -84,9 +84,9 @@ pub(super) struct Responder {
 /// What only the session of the subscriber needs.
 struct SubscriberState {
     truncator: Truncator,
-    /// The filters of the subscriptions that the broker has not answered, by packet ID.
+    /// The filters of the subscriptions that the broker has not acknowledged, by packet ID.
     requested: BTreeMap<u16, Vec<String>>,
-    /// Each answered filter, and whether the broker has granted it.
+    /// Each acknowledged filter, and whether the broker has granted it.
     results: Vec<(String, bool)>,
 }
 
@@ -148,7 +148,7 @@ impl BrokerSession {
         Ok(session)
     }
 
-    /// Makes this the session of the board that publishes: it answers queries, and pings at
+    /// Makes this the session of the board that publishes: it responds to queries, and pings at
     /// `PROBE_INTERVAL`.
     pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), SessionError> {
         self.subscribe(slice::from_ref(&responder.topic)).await?;
@@ -401,7 +401,7 @@ impl BrokerSession {
         }
     }
 
-    /// Passes received bytes to the protocol library, and answers queries for the responder.
+    /// Passes received bytes to the protocol library, and responds to queries for the responder.
     async fn handle_bytes(&mut self, bytes: &[u8]) -> Result<(), SessionError> {
         let truncated = self.subscriber.as_mut().map(|state| state.truncator.filter(bytes));
         let bytes = truncated.as_deref().unwrap_or(bytes);

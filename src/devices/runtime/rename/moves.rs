@@ -18,7 +18,7 @@ pub(super) type MovedRows<'a> = BTreeMap<Bytes, &'a KeyRow>;
 /// Maps a device's current name to the name under which its newest command is stored.
 type NewestCommands = BTreeMap<DeviceName, DeviceName>;
 
-enum KeyFate {
+enum KeyAction {
     Keep,
     MoveTo(Bytes),
     Delete,
@@ -32,10 +32,10 @@ pub(super) fn move_rows<'a>(mapping: &NameMapping<'_>, rows: &'a [KeyRow]) -> Mo
 
     let mut moved = MovedRows::new();
     for row in rows {
-        let key = match mapping.fate_of(row, &commands) {
-            KeyFate::Keep => row.key.clone(),
-            KeyFate::MoveTo(key) => key,
-            KeyFate::Delete => continue,
+        let key = match mapping.action_for(row, &commands) {
+            KeyAction::Keep => row.key.clone(),
+            KeyAction::MoveTo(key) => key,
+            KeyAction::Delete => continue,
         };
 
         let rank = |row: &KeyRow| {
@@ -109,36 +109,36 @@ impl NameMapping<'_> {
         newest
     }
 
-    fn fate_of(&self, row: &KeyRow, commands: &NewestCommands) -> KeyFate {
+    fn action_for(&self, row: &KeyRow, commands: &NewestCommands) -> KeyAction {
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
-            return if self.is_former_list(&row.key) { KeyFate::Delete } else { KeyFate::Keep };
+            return if self.is_former_list(&row.key) { KeyAction::Delete } else { KeyAction::Keep };
         };
         let current = self.current_name(&device, row.rev.main);
-        let delete_if_renamed = if current == device { KeyFate::Keep } else { KeyFate::Delete };
+        let delete_if_renamed = if current == device { KeyAction::Keep } else { KeyAction::Delete };
 
         match part {
             KeyPart::Wire(input) => {
                 let input = self.current_name(&input, row.rev.main);
-                KeyFate::MoveTo(current.key(&KeyPart::Wire(input)))
+                KeyAction::MoveTo(current.key(&KeyPart::Wire(input)))
             }
             KeyPart::Label
             | KeyPart::Rule(_)
             | KeyPart::Schedule
             | KeyPart::Limit
-            | KeyPart::Combine => KeyFate::MoveTo(current.key(&part)),
+            | KeyPart::Combine => KeyAction::MoveTo(current.key(&part)),
             // `saved` is what the board restores after a restart: here, a count or a set point.
-            KeyPart::Saved if has_number(row) => KeyFate::MoveTo(current.key(&part)),
+            KeyPart::Saved if has_number(row) => KeyAction::MoveTo(current.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             KeyPart::Saved => delete_if_renamed,
             // `reason`, `asked` and `info` describe `set`, so they follow it.
             KeyPart::Set | KeyPart::Reason | KeyPart::Asked | KeyPart::Info => {
                 match commands.get(&current) {
-                    Some(newest) if *newest == device => KeyFate::MoveTo(current.key(&part)),
-                    Some(_) => KeyFate::Delete,
+                    Some(newest) if *newest == device => KeyAction::MoveTo(current.key(&part)),
+                    Some(_) => KeyAction::Delete,
                     None => delete_if_renamed,
                 }
             }
-            KeyPart::State | KeyPart::Press if self.is_configured(&device) => KeyFate::Keep,
+            KeyPart::State | KeyPart::Press if self.is_configured(&device) => KeyAction::Keep,
             KeyPart::State | KeyPart::Press => delete_if_renamed,
         }
     }

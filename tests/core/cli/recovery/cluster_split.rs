@@ -104,7 +104,7 @@ fn restoring_the_same_backup_a_second_time_also_reports_the_split() {
 
 #[test]
 #[ignore = "slow"]
-fn a_new_sd_card_is_told_to_join_a_cluster_that_runs_or_was_restored() {
+fn suggests_that_a_new_sd_card_joins_a_cluster_that_runs_or_was_restored() {
     let [a, b] = start_cluster(["a", "b"]);
     let with_ca = save_backup_with_flags(&a, "full", "--full");
     let without_ca = save_backup_with_flags(&b, "full", "--full");
@@ -153,7 +153,7 @@ fn a_member_that_joined_after_the_backup_can_roll_back() {
 
 #[test]
 #[ignore = "slow"]
-fn a_single_board_hears_nothing_of_other_boards() {
+fn a_single_board_gets_no_advice_about_other_boards() {
     let a = start_board("a");
     invite(&a);
     let backup = save_backup_with_flags(&a, "full", "--full");

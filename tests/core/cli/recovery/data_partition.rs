@@ -241,13 +241,13 @@ fn root_does_not_follow_links_in_the_data_directory() {
 #[test]
 #[ignore = "needs root"]
 fn root_restores_its_private_backup_on_another_users_partition() {
-    use crate::cli::links::{OWNER, give_away};
+    use crate::cli::links::{OWNER, give_to_another_user};
 
     let (service, backup) = service_with_backup();
     let data = service.path("data");
     let partition = BindMount::partition(&data);
     service.systemctl("stop");
-    give_away(&data);
+    give_to_another_user(&data);
 
     restore_backup(&service, &backup);
 

@@ -136,7 +136,7 @@ impl BoardPair {
         self.connect(board);
     }
 
-    /// Starts a board without a quorum. `rows` are the keys in its replica of the store.
+    /// Starts a board without a quorum. `rows` are the keys in its local store.
     pub(crate) fn start_offline(&mut self, board: usize, rows: &[KeyRow]) {
         let member = &mut self.boards[board];
         member.start_count += 1;
@@ -210,13 +210,13 @@ impl BoardPair {
     /// Gives a board a quorum. The board then receives the changes that it has missed.
     pub(crate) fn connect(&mut self, board: usize) {
         self.boards[board].is_connected = true;
-        self.with_controller(board, |controller, now| controller.set_quorum(now, true));
+        self.with_controller(board, |controller, now| controller.set_current(now, true));
     }
 
     /// Cuts a board off, so that it has no quorum.
     pub(crate) fn disconnect(&mut self, board: usize) {
         self.boards[board].is_connected = false;
-        self.with_controller(board, |controller, now| controller.set_quorum(now, false));
+        self.with_controller(board, |controller, now| controller.set_current(now, false));
     }
 
     /// Makes the other board's values unknown to a board that was just cut off. With real timeouts,

@@ -42,8 +42,8 @@ impl Hardware {
             return Err(EffectError::new(DRIVER_ERROR));
         }
 
-        let goes_on = level.is_on() && !self.is_on(name);
-        *self.on_counts.entry(name.to_owned()).or_default() += u64::from(goes_on);
+        let switches_on = level.is_on() && !self.is_on(name);
+        *self.on_counts.entry(name.to_owned()).or_default() += u64::from(switches_on);
         self.levels.insert(name.to_owned(), level.is_on());
         Ok(())
     }

@@ -19,7 +19,7 @@ mod older_forms;
 mod overrides;
 mod safety;
 mod schedules;
-mod stale_replica;
+mod stale_store;
 mod thermostat;
 mod timed_off;
 mod upgrade;

@@ -125,7 +125,7 @@ fn concurrent_values_from_other_boards_all_succeed() {
 
     let report = pair.report("hall/target");
     assert_eq!(report.state, "23");
-    assert_eq!(Vec::from_iter(report.answers.into_values()), vec![Outcome::Done; 3]);
+    assert_eq!(Vec::from_iter(report.outcomes.into_values()), vec![Outcome::Done; 3]);
 }
 
 /// The heater has its own thermometer, so it needs only the set point from the hall. That is 20.
@@ -206,7 +206,7 @@ fn registry_shows_the_set_point_that_rules_use() {
             registry.apply(&row);
         }
         let target = registry.state(&DeviceName::new("hall", "target")).unwrap();
-        assert_eq!((target.health, target.state.as_str()), (Health::Away, "20"));
+        assert_eq!((target.health, target.state.as_str()), (Health::Offline, "20"));
     }
 }
 

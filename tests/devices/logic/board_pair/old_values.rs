@@ -73,7 +73,7 @@ fn old_condition_switches_nothing_on() {
 }
 
 #[test]
-fn end_of_an_override_waits_for_a_current_value_and_says_so() {
+fn end_of_an_override_waits_for_a_current_value_and_reports_that() {
     for (command, wait, reason) in
         [("off for 20s", secs(30), "out of date"), ("off for 90s", secs(100), "unknown")]
     {

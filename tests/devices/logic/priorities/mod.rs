@@ -254,8 +254,8 @@ fn rare_races_around_a_sync_agree_with_the_model() {
     assert_seed_passes(71_887);
 }
 
-/// A schedule switches off while a wire wants "on". After a power cut, the board's replica of the
-/// store lacks the schedule. The wire has not changed, so the output stays off.
+/// A schedule switches off while a wire wants "on". After a power cut, the board's local store
+/// lacks the schedule. The wire has not changed, so the output stays off.
 #[test]
 fn off_from_a_lost_rule_agrees_with_the_model() {
     assert_seed_passes(88_570);

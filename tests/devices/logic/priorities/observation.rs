@@ -18,7 +18,7 @@ use crate::sim::{BoardId, World};
 
 /// Something that happens to a board.
 pub(crate) enum Observation<'a> {
-    /// The process has started, with these keys in its replica of the store.
+    /// The process has started, with these keys in its local store.
     Started(&'a [KeyRow]),
     QuorumChanged {
         has_quorum: bool,
@@ -97,11 +97,11 @@ impl World {
         }
     }
 
-    fn record_start(&mut self, board_id: BoardId, replica: &[KeyRow]) {
-        let outdated = self.outdated_saved_state(board_id, replica);
+    fn record_start(&mut self, board_id: BoardId, local_rows: &[KeyRow]) {
+        let outdated = self.outdated_saved_state(board_id, local_rows);
         let board = &self.boards[board_id];
         let observer = &mut self.observers[board_id];
-        observer.restart(board, replica);
+        observer.restart(board, local_rows);
         if let Some(saved) = &outdated {
             let is_overridden = saved.rules.as_ref().is_some_and(|rules| rules.overridden);
             observer.model.may_have_outdated_off |= is_overridden && !saved.level().is_on();
@@ -115,11 +115,11 @@ impl World {
         observer.view.clear_input_changes();
     }
 
-    /// A board restores the boiler's key `saved` when it starts. Returns that key from its replica,
-    /// if the cluster has a newer version of the key.
-    fn outdated_saved_state(&self, board_id: BoardId, replica: &[KeyRow]) -> Option<SavedState> {
+    /// A board restores the boiler's key `saved` when it starts. Returns that key from its local
+    /// store, if the cluster has a newer version of the key.
+    fn outdated_saved_state(&self, board_id: BoardId, local_rows: &[KeyRow]) -> Option<SavedState> {
         let key = format!("devices/b{board_id}/{BOILER}/saved");
-        let row = replica.iter().find(|row| row.key[..] == *key.as_bytes())?;
+        let row = local_rows.iter().find(|row| row.key[..] == *key.as_bytes())?;
 
         let is_outdated = row.rev < self.store.rows[&row.key].rev;
         is_outdated.then(|| serde_json::from_slice(&row.value).unwrap())

@@ -285,7 +285,7 @@ impl World {
         };
         self.put_setting(board_id, setting);
 
-        // After a power cut at this moment, the board's replica of the store may lack the edit.
+        // After a power cut at this moment, the board's local store may lack the edit.
         if one_in(&mut self.rng, 8) {
             let delay = self.random_duration(millis(60));
             self.schedule(delay, move |world| {

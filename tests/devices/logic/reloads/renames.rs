@@ -16,7 +16,7 @@ use crate::sim::{BoardId, World};
 use crate::store::unconditional;
 
 /// The first write of a run stores the fans' safety conditions. They count as set long ago, so no
-/// replica lacks them.
+/// local store lacks them.
 const FAN_LIMITS_REVISION: usize = 1;
 
 /// The names of a board's fan and counter. A rename switches between the two sets.
@@ -75,8 +75,8 @@ impl DeviceNames {
 }
 
 impl World {
-    /// Returns the keys in a board's replica of the store, under the current names.
-    pub(crate) fn replica_rows(&self, board_id: BoardId) -> Vec<KeyRow> {
+    /// Returns the keys in a board's local store, under the current names.
+    pub(crate) fn local_rows(&self, board_id: BoardId) -> Vec<KeyRow> {
         let board = &self.boards[board_id];
         let Some(reloads) = &board.reloads else {
             return self.store.rows_at(board.applied_revision).into_values().collect();

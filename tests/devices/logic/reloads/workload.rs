@@ -203,7 +203,7 @@ impl World {
         changed_devices.extend(added_devices.cloned());
 
         // Added devices start with the keys in the board's own copy of the store.
-        let rows = self.replica_rows(board_id);
+        let rows = self.local_rows(board_id);
         let config = Reconfiguration { devices, renamed, rows, ..Reconfiguration::default() };
         self.reload_state(board_id).reloading_epoch = None;
         self.run_reload_step(board_id, changed_devices, |controller, now| {

@@ -60,7 +60,7 @@ pub(crate) struct SimBoard {
     /// How the previous process ended, or `None` before the first exit.
     pub(crate) last_exit: Option<Exit>,
 
-    /// The last revision in this board's replica of the store.
+    /// The last revision in this board's local store.
     pub(crate) applied_revision: usize,
     /// An event that will advance `applied_revision` is already in the queue.
     pub(crate) is_catch_up_scheduled: bool,

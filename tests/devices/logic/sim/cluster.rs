@@ -1,5 +1,5 @@
 //! The cluster as the simulated boards see it. There is no Raft here: one store commits all writes,
-//! and each board has a replica that follows it with a delay. Faults delay or lose requests and
+//! and each board has a local store that follows it with a delay. Faults delay or lose requests and
 //! responses, and make the store reject writes.
 //!
 //! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
@@ -7,7 +7,7 @@
 //!
 //! A revision is an index into `store.history`: revision `n` is at index `n - 1`. So
 //! `history.len()` is the newest revision, and `history[n..]` is everything after revision `n`. A
-//! replica has no data of its own. It is just a number, the board's `applied_revision`.
+//! local store has no data of its own. It is just a number, the board's `applied_revision`.
 
 use std::mem;
 use std::time::Duration;
@@ -140,7 +140,7 @@ impl World {
         self.schedule(secs(1), World::expire_leases_every_second);
     }
 
-    /// Schedules a catch-up for each board whose replica is behind the store.
+    /// Schedules a catch-up for each board whose local store is behind.
     pub(crate) fn replicate(&mut self) {
         for board_id in self.board_ids() {
             let board = &mut self.boards[board_id];
@@ -155,7 +155,8 @@ impl World {
         }
     }
 
-    /// Applies new revisions to a board's replica, and passes them to its controller and clients.
+    /// Applies new revisions to a board's local store, and passes them to its controller and
+    /// clients.
     pub(crate) fn catch_up(&mut self, board_id: BoardId) {
         self.boards[board_id].is_catch_up_scheduled = false;
         let receives_entries = self.is_connected(board_id) && !self.misses_entries(board_id);
@@ -221,6 +222,6 @@ impl World {
         process.has_had_quorum |= has_quorum;
         self.trace(|| format!("b{board_id} has a quorum: {has_quorum}"));
         self.notify_model(board_id, Observation::QuorumChanged { has_quorum });
-        self.with_controller(board_id, |controller, now| controller.set_quorum(now, has_quorum));
+        self.with_controller(board_id, |controller, now| controller.set_current(now, has_quorum));
     }
 }

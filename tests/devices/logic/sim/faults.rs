@@ -23,7 +23,7 @@ enum Fault {
     SlowCommits,
     /// A NOSPACE alarm: only writes that may use the store's reserve succeed.
     OverQuota,
-    /// A board's files and its replica of the store are written seconds late.
+    /// A board's files and its local store are written seconds late.
     SlowDisk,
     /// A board cannot sync its state files.
     FullDisk,

@@ -88,7 +88,7 @@ impl World {
         // In the `reloads` tests, a device may have been renamed since the board's files and keys
         // were written. These two calls apply the new names.
         self.recover_from_reloads(board_id);
-        let rows = self.replica_rows(board_id);
+        let rows = self.local_rows(board_id);
         let controller = self.new_controller(board_id, &rows);
 
         let board = &mut self.boards[board_id];
@@ -185,7 +185,7 @@ impl World {
 
         // The WAL records that an entry is committed only together with a later entry. After an
         // unclean exit, a board therefore cannot apply its last entries until it hears from the
-        // cluster. To model that, the replica goes back by up to two revisions.
+        // cluster. To model that, the local store goes back by up to two revisions.
         if exit != Exit::Stop {
             let lost_revisions = self.rng.usize(..3);
             board.applied_revision = board.applied_revision.saturating_sub(lost_revisions);

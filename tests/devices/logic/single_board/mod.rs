@@ -136,12 +136,12 @@ impl SingleBoard {
     }
 
     fn connect(&mut self) {
-        self.with_controller(|controller, now| controller.set_quorum(now, true));
+        self.with_controller(|controller, now| controller.set_current(now, true));
     }
 
     /// Tells the controller that it has no quorum.
     fn disconnect(&mut self) {
-        self.with_controller(|controller, now| controller.set_quorum(now, false));
+        self.with_controller(|controller, now| controller.set_current(now, false));
     }
 
     fn put(&mut self, key: &str, value: &str) {

@@ -137,8 +137,9 @@ fn transition_of(problem: &Problem<'_>, sent: &[OpenAlert]) -> Option<Transition
 
     if is_open(sent, problem.condition) {
         let is_named = |it: &Consequence| sent.iter().any(|alert| alert.named.contains(it));
-        let has_news = problem.consequences.iter().any(|it| it.is_serious() && !is_named(it));
-        return has_news.then_some(Transition::Worsened);
+        let has_new_consequence =
+            problem.consequences.iter().any(|it| it.is_serious() && !is_named(it));
+        return has_new_consequence.then_some(Transition::Worsened);
     }
 
     let is_within_limit = sent_key(problem.condition).is_none_or(|key| {
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn each_alert_switch_is_due_at_once_however_many_problems_are_open() {
+    fn each_alert_switch_is_due_immediately_however_many_problems_are_open() {
         let offline = |index: usize| open(&BOARD_OFFLINE.with("", "").about(index.to_string()));
         let sent: Vec<OpenAlert> = (0..SENT_MAX).map(offline).collect();
         let switches =

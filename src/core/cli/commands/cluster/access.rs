@@ -132,7 +132,7 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
             let list = session.client.access_tokens().await?;
             let hint = "There are no access tokens. To create one, run `solder access new laptop`";
             session.hint_if(list.accesses.is_empty(), hint);
-            session.print(&Response::Accesses(&list))
+            session.print(&Response::AccessTokens(&list))
         }
         AccessCommand::Revoke { name, wires } => access_revoke::run(&name, wires, session).await,
     }
@@ -171,7 +171,7 @@ async fn new(mut args: NewArgs, session: &Session) -> CliResult {
 
     match created {
         Some(created) => {
-            session.print(&Response::AccessCreated(&created))?;
+            session.print(&Response::AccessTokenCreated(&created))?;
             print_instructions(name, &created.page);
         }
         None => {

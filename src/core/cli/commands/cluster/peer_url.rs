@@ -92,7 +92,7 @@ mod tests {
 
     /// The expected messages come from etcdctl 3.5.30.
     #[test]
-    fn what_etcdctl_says_of_urls() {
+    fn reports_invalid_urls_as_etcdctl_does() {
         for good in
             ["http://a:", "http://[::1]:1", "HTTP://a:1", "http://a:1?x", "http://u@a:1", "unix:/a"]
         {

@@ -340,8 +340,8 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_another_member_does_not_count() {
-        let away = "https://192.0.2.7:2380";
+    fn a_response_of_another_member_does_not_count() {
+        let remote_peer = "https://192.0.2.7:2380";
         let only_itself = |reason: Option<String>| {
             reason.is_some_and(|reason| {
                 reason.starts_with("shed (b) was skipped, because it serves only local clients")
@@ -349,22 +349,22 @@ mod tests {
         };
         for url in ["http://localhost:2379", "http://127.0.0.1:2379", "http://[::1]:2379"] {
             assert_eq!(
-                target(url, away).misrouting(Some(0xb), false),
+                target(url, remote_peer).misrouting(Some(0xb), false),
                 None,
                 "{url}: its own answer"
             );
-            assert!(only_itself(target(url, away).misrouting(Some(0xa), false)), "{url}");
+            assert!(only_itself(target(url, remote_peer).misrouting(Some(0xa), false)), "{url}");
             assert!(
-                only_itself(target(url, away).misrouting(None, true)),
+                only_itself(target(url, remote_peer).misrouting(None, true)),
                 "{url}: nothing listens there"
             );
             let here = target(url, "http://127.0.0.1:2380");
             assert_eq!(here.misrouting(None, true), None, "{url}: that member is down");
         }
-        let down = Target { is_down: true, ..target("http://localhost:2379", away) };
+        let down = Target { is_down: true, ..target("http://localhost:2379", remote_peer) };
         let reason = down.misrouting(Some(0xa), false).expect("another answered");
         assert!(reason.starts_with("shed (b) is unreachable from the other members"), "{reason}");
-        let named = target("http://raspberrypi:2379", away);
+        let named = target("http://raspberrypi:2379", remote_peer);
         assert_eq!(
             (named.misrouting(Some(0xb), false), named.misrouting(None, true)),
             (None, None)
@@ -374,7 +374,7 @@ mod tests {
             reason.contains("leads to member a. Start the skipped member with its own address"),
             "{reason}"
         );
-        let replaced = Target { is_down: true, ..target("http://10.0.0.2:2379", away) };
+        let replaced = Target { is_down: true, ..target("http://10.0.0.2:2379", remote_peer) };
         let reason = replaced.misrouting(Some(0xa), false).expect("another answered");
         assert!(
             reason.contains("leads to member a. If the board was replaced, remove the old member"),

@@ -4,7 +4,7 @@ use std::{env, io, iter};
 
 /// The width in a pipe.
 const DEFAULT_WIDTH: usize = 80;
-/// Longer lines are hard to read, even if the terminal has room for them.
+/// Longer lines are hard to read, even if the terminal is wide enough.
 const TERMINAL_WIDTH_MAX: usize = 100;
 /// A narrower page would have only a word or two on each line.
 const WIDTH_MIN: usize = 40;
@@ -75,14 +75,14 @@ impl Page {
         self.lines.push(format!("{heading}:"));
 
         // Two spaces precede a name, and at least two follow it.
-        let room_for = |entry: &Entry| length(&entry.name) + 4;
+        let width_of = |entry: &Entry| length(&entry.name) + 4;
         let column_max = COLUMN_MAX.min(self.width - DESCRIPTION_WIDTH_MIN);
-        let column = entries.iter().map(room_for).filter(|&room| room <= column_max).max();
+        let column = entries.iter().map(width_of).filter(|&width| width <= column_max).max();
         let column = column.unwrap_or(0).max(NARROW_COLUMN);
 
         for entry in entries {
             let mut start = format!("  {}", entry.name);
-            if room_for(entry) > column {
+            if width_of(entry) > column {
                 self.lines.push(std::mem::take(&mut start));
             }
             self.fill(format!("{start:column$}"), column, &entry.description);

@@ -136,26 +136,26 @@ pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
             field(out, "ID", quote(invited.id.as_bytes()));
             field(out, "TTL", invited.ttl);
         }
-        Response::AccessCreated(created) => {
+        Response::AccessTokenCreated(created) => {
             header(&created.header, out);
             field(out, "URL", quote(created.url.as_bytes()));
             field(out, "TTL", created.ttl);
             field(out, "Page", quote(created.page.as_bytes()));
         }
-        Response::Accesses(response) => {
+        Response::AccessTokens(response) => {
             header(&response.header, out);
-            for access in &response.accesses {
-                field(out, "Name", quote(access.name.as_bytes()));
-                field(out, "ReadOnly", access.read_only);
-                field(out, "Prefix", quote(&access.prefix));
-                field(out, "TTL", access.ttl);
-                for prefix in &access.write_prefixes {
+            for token in &response.accesses {
+                field(out, "Name", quote(token.name.as_bytes()));
+                field(out, "ReadOnly", token.read_only);
+                field(out, "Prefix", quote(&token.prefix));
+                field(out, "TTL", token.ttl);
+                for prefix in &token.write_prefixes {
                     field(out, "WritePrefix", quote(prefix.as_bytes()));
                 }
-                for prefix in &access.read_prefixes {
+                for prefix in &token.read_prefixes {
                     field(out, "ReadPrefix", quote(prefix.as_bytes()));
                 }
-                field(out, "SwitchDevices", access.switch_devices);
+                field(out, "SwitchDevices", token.switch_devices);
             }
         }
         Response::Invites(response) => {

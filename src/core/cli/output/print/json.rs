@@ -43,13 +43,13 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
             .field("id", &invited.id)
             .raw("TTL", invited.ttl)
             .end(),
-        Response::AccessCreated(created) => with_header(&created.header)
+        Response::AccessTokenCreated(created) => with_header(&created.header)
             .field("url", &created.url)
             .raw("TTL", created.ttl)
             .field("page", &created.page)
             .raw("changed", true)
             .end(),
-        Response::Accesses(response) => {
+        Response::AccessTokens(response) => {
             let tokens = response.accesses.iter().map(access_token);
             with_header(&response.header).list("accesses", tokens).end()
         }

@@ -100,8 +100,8 @@ pub(crate) enum Response<'a> {
     ClusterSettings(&'a rpc::ClusterSettingsResponse),
     Invited(&'a rpc::InviteResponse),
     Invites(&'a rpc::InviteListResponse),
-    AccessCreated(&'a rpc::AccessNewResponse),
-    Accesses(&'a rpc::TokenListResponse),
+    AccessTokenCreated(&'a rpc::AccessNewResponse),
+    AccessTokens(&'a rpc::TokenListResponse),
     AuthStatus(&'a rpc::AuthStatusResponse),
     Users(&'a rpc::AuthUserListResponse),
     /// The user name and the response.
@@ -144,7 +144,7 @@ impl Response<'_> {
                 | Response::KeyRenewed(..)
                 | Response::ClusterSettings(_)
                 | Response::Invited(_)
-                | Response::AccessCreated(_)
+                | Response::AccessTokenCreated(_)
                 | Response::AuthChanged(..)
                 | Response::LeaderMoved { .. }
         )

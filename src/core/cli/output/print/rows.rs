@@ -55,7 +55,7 @@ pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
         Response::Users(response) => table(&response.users, |name| vec![("User", name.clone())]),
         Response::Roles(response) => table(&response.roles, |name| vec![("Role", name.clone())]),
         Response::Invites(response) => table(&response.invites, invitation),
-        Response::Accesses(response) => table(&response.accesses, access_token),
+        Response::AccessTokens(response) => table(&response.accesses, access_token),
         Response::ClusterSettings(cluster) => {
             let cells = settings(cluster).into_iter().map(|setting| (setting.name, setting.text));
             single_row(cells.collect())

@@ -95,7 +95,7 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
             line!(out, "Member {id:16x} has a new key: SHA-256 {}", renewed.key);
         }
         Response::Invited(invited) => line!(out, "{}", invited.url),
-        Response::AccessCreated(created) => line!(out, "{}", created.url),
+        Response::AccessTokenCreated(created) => line!(out, "{}", created.url),
         Response::AuthStatus(response) => {
             line!(out, "Authentication Status: {}", response.enabled);
             line!(out, "AuthRevision: {}", response.auth_revision);
@@ -113,7 +113,7 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         }
         Response::Role(name, response) => role(name, &response.perm, out),
         Response::AuthChanged(line, _) => line!(out, "{line}"),
-        Response::Accesses(_)
+        Response::AccessTokens(_)
         | Response::Invites(_)
         | Response::Members(..)
         | Response::Status(_)

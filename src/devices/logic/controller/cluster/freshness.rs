@@ -186,8 +186,8 @@ impl Freshness {
         self.input(now, name).release_to_wires(now, is_known, timing)
     }
 
-    /// Tells whether this board has lacked a quorum for too long to confirm its own reports.
+    /// Tells whether this board has been cut off for too long to confirm its own reports.
     pub(crate) fn is_cut_off(&self, now: Duration, link: &ClusterLink) -> bool {
-        !link.has_quorum() && now >= link.since() + self.grace.overdue_after
+        !link.is_current() && now >= link.since() + self.grace.overdue_after
     }
 }

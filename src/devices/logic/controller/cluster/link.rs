@@ -2,10 +2,6 @@
 //!
 //! To *sync* is to read a snapshot of the keys, and to watch them from there on. The board syncs
 //! after it starts, and whenever the watch may have missed or delayed changes.
-//!
-//! In the controller, "has a quorum" stands for `Cluster::is_current`: the board receives and
-//! applies the cluster's changes. Contact with the leader is not enough. Otherwise the board is
-//! *cut off*.
 
 use std::mem;
 use std::time::Duration;
@@ -19,8 +15,9 @@ const CHECK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The state of the connection to the cluster.
 #[derive(Default)]
 pub(crate) struct ClusterLink {
-    has_quorum: bool,
-    /// When `has_quorum` last changed.
+    /// The board receives and applies the cluster's changes. Contact with the leader is not enough.
+    is_current: bool,
+    /// When `is_current` last changed.
     since: Duration,
     /// The cluster rejects ordinary writes, because of a NOSPACE or CORRUPT alarm.
     has_alarm: bool,
@@ -36,22 +33,22 @@ pub(crate) struct ClusterLink {
 }
 
 impl ClusterLink {
-    /// Tells whether the board has a quorum and current keys.
+    /// Tells whether the board is current, and has synced its keys.
     pub(crate) fn is_connected(&self) -> bool {
-        self.has_quorum && self.sync == SyncState::Done
+        self.is_current && self.sync == SyncState::Done
     }
 
     /// Tells whether the cluster may have changes of an unknown age that this board has not seen.
     pub(crate) fn may_have_missed_changes(&self) -> bool {
-        self.is_late || !self.has_quorum
+        self.is_late || !self.is_current
     }
 
     pub(crate) fn new() -> ClusterLink {
         ClusterLink { is_late: true, ..ClusterLink::default() }
     }
 
-    pub(crate) fn has_quorum(&self) -> bool {
-        self.has_quorum
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current
     }
 
     pub(crate) fn since(&self) -> Duration {
@@ -88,7 +85,7 @@ impl ClusterLink {
 
     /// Returns whether a sync starts now. `awaits_checks`: see [`CHECK_WAIT_MAX`].
     pub(crate) fn start_sync(&mut self, awaits_checks: bool, timer: &mut Deadlines) -> bool {
-        if !self.has_quorum || self.sync != SyncState::Needed {
+        if !self.is_current || self.sync != SyncState::Needed {
             self.sync_due_at = None;
             return false;
         }
@@ -102,8 +99,8 @@ impl ClusterLink {
     }
 
     /// Returns whether this is a change.
-    pub(crate) fn update_quorum(&mut self, since: Duration, has_quorum: bool) -> bool {
-        let has_changed = mem::replace(&mut self.has_quorum, has_quorum) != has_quorum;
+    pub(crate) fn update_current(&mut self, since: Duration, is_current: bool) -> bool {
+        let has_changed = mem::replace(&mut self.is_current, is_current) != is_current;
         if has_changed {
             self.since = since;
         }
@@ -119,9 +116,10 @@ impl ClusterLink {
         self.conflict_since = has_conflict.then_some(self.conflict_since.unwrap_or(now));
     }
 
-    /// Tells whether the quorum has been lost for so long that the watch would deliver old changes.
+    /// Tells whether the board has been cut off for so long that the watch would deliver old
+    /// changes.
     pub(crate) fn is_outage_long(&self, timer: &mut Deadlines) -> bool {
-        !self.has_quorum && timer.is_due(self.since + MAX_EVENT_AGE)
+        !self.is_current && timer.is_due(self.since + MAX_EVENT_AGE)
     }
 
     /// Has the keys read again. Until then, only urgent changes are taken from the watch.

@@ -81,7 +81,7 @@ pub(super) struct RemoteInput {
     /// When the last check was sent. `None`: a check is due now.
     checked_at: Option<Duration>,
     /// When the last check ended, with any result.
-    answered_at: Option<Duration>,
+    check_ended_at: Option<Duration>,
     /// The wires have not seen the report, or have been told that the value is unknown.
     is_withheld: bool,
 }
@@ -205,7 +205,7 @@ impl RemoteInput {
         check: &ReportCheck,
         result: &CheckResult,
     ) {
-        self.answered_at = Some(now);
+        self.check_ended_at = Some(now);
 
         let covers_lease = self.row().is_some_and(|row| check.leases.contains(&row.lease));
         match result {
@@ -303,7 +303,7 @@ impl RemoteInput {
     }
 
     pub(super) fn has_recent_response(&self, now: Duration, grace: GracePeriods) -> bool {
-        self.answered_at.is_some_and(|at| now < at + grace.overdue_after)
+        self.check_ended_at.is_some_and(|at| now < at + grace.overdue_after)
     }
 
     /// Returns what the wires must learn, now that the value has this trust.

@@ -155,7 +155,7 @@ impl Device {
     pub(crate) fn update_output_status(&mut self, now: Duration) {
         let Some(output) = &self.output else { return };
 
-        // A client that does not read `answers` considers a command done if a report with its
+        // A client that does not read `outcomes` considers a command done if a report with its
         // revision shows its level. So a pulse is reported while it runs.
         if let Some(Waiter::Remote(revision)) = output.pulse_waiter()
             && self.mailbox.complete_early(revision)

@@ -70,7 +70,7 @@ impl Mailbox {
 
     /// Forgets the outcomes that this report has delivered.
     pub(super) fn report_published(&mut self, report: &Report) {
-        self.outcomes.retain(|revision, _| !report.answers.contains_key(revision));
+        self.outcomes.retain(|revision, _| !report.outcomes.contains_key(revision));
     }
 }
 

@@ -131,7 +131,7 @@ impl Device {
     }
 
     /// Tells whether a client waits for the next report.
-    pub(crate) fn is_answering(&self) -> bool {
+    pub(crate) fn has_waiting_client(&self) -> bool {
         self.mailbox.claim().is_some() || !self.mailbox.outcomes().is_empty()
     }
 
@@ -143,11 +143,11 @@ impl Device {
     /// Tells whether the cluster has a masked report that needs no update.
     pub(crate) fn is_mask_published(&self, keys: &DeviceKeys) -> bool {
         let is_stored = self.outbox.delivered_report(keys).is_some();
-        self.outbox.is_masked && is_stored && !self.is_answering()
+        self.outbox.is_masked && is_stored && !self.has_waiting_client()
     }
 
     pub(super) fn masked_report(&self, now: Duration, clock: UtcClock) -> Report {
-        let Report { device, presses, gestures, changes, set, answers, time, .. } =
+        let Report { device, presses, gestures, changes, set, outcomes, time, .. } =
             self.report(now, clock);
         Report {
             state: UNKNOWN.to_owned(),
@@ -157,7 +157,7 @@ impl Device {
             gestures,
             changes,
             set,
-            answers,
+            outcomes,
             time,
             ..Report::default()
         }

@@ -180,8 +180,8 @@ impl Device {
 
     /// Tells whether `reason` must be written to show that the command in `set` has a result.
     fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
-        let is_answered = self.mailbox.completed() >= keys.revision(KeyPart::Set);
-        keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
+        let is_completed = self.mailbox.completed() >= keys.revision(KeyPart::Set);
+        keys.has_new_command() && is_completed && !keys.is_leased() && self.exists()
     }
 
     /// Tells whether `set` or `reason` must be written.

@@ -181,7 +181,7 @@ impl Device {
             control: status.control.clone(),
             changes: status.changes,
             set: self.mailbox.completed().0.unsigned_abs(),
-            answers: self.mailbox.outcomes().clone(),
+            outcomes: self.mailbox.outcomes().clone(),
             wanted: status.pending.map(|pending| pending.level.to_string()).unwrap_or_default(),
             why: status.delay_message(),
             by: status.by.clone(),

@@ -153,7 +153,7 @@ pub(super) struct TopicState {
     published_at: Option<Duration>,
     /// When the last value was published, or else when the device started. A retained state counts
     /// as this old, so that it cannot revive a switch that has reached its `max-age`.
-    heard_at: Duration,
+    last_value_at: Duration,
     has_had_message: bool,
     /// When `max-age` passes. A new subscription does not postpone this, or a broker that restarts
     /// every night could hide a dead sensor.
@@ -172,7 +172,7 @@ impl TopicState {
             due_at: spec.due_after(now),
             spec,
             published_at: None,
-            heard_at: now,
+            last_value_at: now,
             has_had_message: false,
             has_expired: false,
             has_missed_value: false,
@@ -212,8 +212,9 @@ impl TopicState {
 
         // Any message since the subscription is at least as new as the retained state.
         let is_first = self.published_at.is_none() && self.cause.is_silence();
-        let has_expired = self.spec.due_after(self.heard_at).is_some_and(|due_at| due_at <= now);
-        if is_first && !has_expired { Ok(self.heard_at) } else { Err(NoValue::Retained) }
+        let has_expired =
+            self.spec.due_after(self.last_value_at).is_some_and(|due_at| due_at <= now);
+        if is_first && !has_expired { Ok(self.last_value_at) } else { Err(NoValue::Retained) }
     }
 
     /// Waiting for the first message is normal, and is not logged.
@@ -263,7 +264,7 @@ impl Device {
         let published_at = topic.date(now, value, age)?;
 
         topic.published_at = Some(published_at);
-        topic.heard_at = published_at;
+        topic.last_value_at = published_at;
         topic.has_had_message = true;
         topic.due_at = topic.spec.due_after(published_at);
         topic.has_expired = false;

@@ -54,7 +54,7 @@ pub(crate) struct DriverState {
     on_since: Option<Duration>,
     off_since: Duration,
     /// A reload has created the driver, and it has neither switched on nor failed since.
-    is_newcomer: bool,
+    is_fresh_from_reload: bool,
     /// An operation has failed after it may have reached the hardware.
     has_failed_midway: bool,
     left_on: LeftOn,
@@ -73,7 +73,7 @@ impl DriverState {
             must_repeat: false,
             on_since: None,
             off_since: Duration::ZERO,
-            is_newcomer: false,
+            is_fresh_from_reload: false,
             has_failed_midway: false,
             left_on: LeftOn::default(),
             startup: Startup::Unknown,
@@ -86,7 +86,7 @@ impl DriverState {
     pub(crate) fn join_running_board(&mut self, off_since: Duration) {
         self.off_since = off_since;
         self.startup = Startup::Reloaded;
-        self.is_newcomer = true;
+        self.is_fresh_from_reload = true;
     }
 
     /// Records that the previous process may have left the output on.
@@ -155,7 +155,7 @@ impl DriverState {
     pub(crate) fn start(&mut self, level: Level) {
         self.running = Some(level);
         self.must_repeat = false;
-        self.is_newcomer &= !level.is_on();
+        self.is_fresh_from_reload &= !level.is_on();
     }
 
     pub(crate) fn retry_now(&mut self) {
@@ -182,7 +182,8 @@ impl DriverState {
         if level.is_on() {
             self.on_since.get_or_insert(now);
         } else if is_ok && !self.is_off() {
-            let was_off_before_reload = self.startup == Startup::Reloaded && self.is_newcomer;
+            let was_off_before_reload =
+                self.startup == Startup::Reloaded && self.is_fresh_from_reload;
             if !was_off_before_reload {
                 self.off_since = now;
             }
@@ -190,7 +191,7 @@ impl DriverState {
         }
 
         self.is_certain = is_ok;
-        self.is_newcomer &= is_ok;
+        self.is_fresh_from_reload &= is_ok;
         if is_ok {
             self.startup = Startup::Finished;
             self.confirmed = Some(level);
@@ -208,7 +209,7 @@ impl DriverState {
     /// Records that the line has disappeared, so the level must be set again.
     pub(crate) fn line_lost(&mut self, now: Duration) {
         self.is_certain = false;
-        self.is_newcomer = false;
+        self.is_fresh_from_reload = false;
         if let Some(level) = self.confirmed.take() {
             self.schedule_retry(now, level);
         }
@@ -239,8 +240,8 @@ impl DriverState {
         self.off_since
     }
 
-    pub(crate) fn is_newcomer(&self) -> bool {
-        self.is_newcomer
+    pub(crate) fn is_fresh_from_reload(&self) -> bool {
+        self.is_fresh_from_reload
     }
 
     pub(crate) fn must_repeat(&self) -> bool {

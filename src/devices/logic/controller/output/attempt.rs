@@ -18,8 +18,8 @@ use crate::controller::conditions::Readings;
 use crate::remote::EXECUTION_TIMEOUT;
 use crate::{Action, EffectError, Failure, InvalidCommand, Level, Outcome};
 
-/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer
-/// pulses are answered at their start.
+/// A pulse command gets its response when the pulse has ended, so that the next one can follow.
+/// Longer pulses get theirs at their start.
 const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of identical commands that wait for one attempt.
@@ -54,15 +54,15 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    fn answer(&mut self, waiters: impl IntoIterator<Item = Waiter>, outcome: Outcome) {
+    fn respond(&mut self, waiters: impl IntoIterator<Item = Waiter>, outcome: Outcome) {
         for waiter in waiters {
             self.results.push((waiter, outcome.clone()));
         }
     }
 
-    pub(super) fn answer_pulse_waiters(&mut self, outcome: Outcome) {
+    pub(super) fn respond_to_pulse_waiters(&mut self, outcome: Outcome) {
         let waiters = std::mem::take(&mut self.pulse_waiters);
-        self.answer(waiters, outcome);
+        self.respond(waiters, outcome);
     }
 }
 
@@ -104,13 +104,13 @@ impl Output {
     pub(super) fn abort_attempt(&mut self, reason: Failure) {
         let Some(attempt) = self.attempt.take() else { return };
 
-        if !self.is_adopted_at_once(attempt.action) {
+        if !self.is_adopted_immediately(attempt.action) {
             self.driver.cancel_repeat();
         }
 
-        let may_act = self.driver.is_running() || self.is_adopted_at_once(attempt.action);
+        let may_act = self.driver.is_running() || self.is_adopted_immediately(attempt.action);
         let outcome = if may_act { Outcome::Unknown(reason) } else { Outcome::Failed(reason) };
-        self.replies.answer(attempt.waiters, outcome);
+        self.replies.respond(attempt.waiters, outcome);
 
         if self.bugs.has(Bug::FailedCommandStays) {
             let action = Action::Level(attempt.action.level());
@@ -118,7 +118,7 @@ impl Output {
         }
     }
 
-    fn is_adopted_at_once(&self, action: Action) -> bool {
+    fn is_adopted_immediately(&self, action: Action) -> bool {
         action == Action::Auto || action.is_safe(self.settings.safe_level())
     }
 
@@ -159,7 +159,7 @@ impl Output {
             return;
         }
 
-        if self.is_adopted_at_once(action) {
+        if self.is_adopted_immediately(action) {
             self.abort_attempt(Failure::Overridden { by: cause.name() });
             self.adopt_command(now, action, cause.clone());
         }
@@ -188,12 +188,12 @@ impl Output {
         self.wanted().is_on() || self.driver.may_be_on()
     }
 
-    /// Answers the waiters of a pulse that has ended, and of an attempt that the hardware has
+    /// Responds to the waiters of a pulse that has ended, and of an attempt that the hardware has
     /// confirmed. An attempt that takes too long continues, but its waiters receive an unknown
     /// outcome.
     pub(super) fn poll_attempt(&mut self, timer: &mut Deadlines) {
         if self.driver.is_settled_at(Level::OFF) {
-            self.replies.answer_pulse_waiters(Outcome::Done);
+            self.replies.respond_to_pulse_waiters(Outcome::Done);
         }
 
         let level = self.wanted();
@@ -206,7 +206,7 @@ impl Output {
             && timer.is_due(attempt.started_at + EXECUTION_TIMEOUT)
         {
             let waiters = attempt.waiters.drain(..);
-            self.replies.answer(waiters, Outcome::Unknown(Failure::StillWaiting));
+            self.replies.respond(waiters, Outcome::Unknown(Failure::StillWaiting));
         }
     }
 
@@ -227,7 +227,7 @@ impl Output {
         if attempt.action == Action::Pulse && !is_long_pulse {
             self.replies.pulse_waiters = attempt.waiters;
         } else {
-            self.replies.answer(attempt.waiters, Outcome::Done);
+            self.replies.respond(attempt.waiters, Outcome::Done);
         }
     }
 
@@ -235,11 +235,11 @@ impl Output {
     pub(super) fn drive_failed(&mut self, level: Level, error: &EffectError) {
         let retrying =
             Failure::Retrying { error: error.clone(), safe_level: self.settings.safe_level() };
-        self.replies.answer_pulse_waiters(Outcome::Unknown(retrying.clone()));
+        self.replies.respond_to_pulse_waiters(Outcome::Unknown(retrying.clone()));
 
         let Some(action) = self.attempted_action() else { return };
         let is_attempted_level = action != Action::Auto && action.level() == level;
-        if is_attempted_level && self.is_adopted_at_once(action) {
+        if is_attempted_level && self.is_adopted_immediately(action) {
             self.abort_attempt(retrying);
         } else if is_attempted_level
             || matches!(action, Action::Pulse | Action::Auto)

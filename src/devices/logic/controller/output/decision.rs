@@ -1,4 +1,4 @@
-//! The priority table, which chooses the level of an output. The first row that has an opinion
+//! The priority table, which chooses the level of an output. The first row that wants a level
 //! decides. The driver and the output's report both use the result.
 
 use crate::controller::common::{Cause, Demand};
@@ -51,8 +51,8 @@ pub(super) fn decide<'a>(sources: &Sources<'a>) -> Decision<'a> {
         (Priority::Rules, sources.rules),
     ];
 
-    for (priority, opinion) in table {
-        if let Some((level, cause)) = opinion {
+    for (priority, wanted) in table {
+        if let Some((level, cause)) = wanted {
             return Decision { level, priority, cause };
         }
     }

@@ -13,7 +13,7 @@ use super::decision::{Sources, decide};
 use super::group_override::Wait;
 use crate::controller::common::{Cause, Delay, Note};
 use crate::controller::conditions::WallClock;
-use crate::{Action, AutomationStatus, Blocked, Control, Level, Opinion, Priority, Trust};
+use crate::{Action, AutomationStatus, Blocked, Control, Level, Priority, PriorityRow, Trust};
 
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
@@ -39,7 +39,7 @@ impl Output {
             self.override_row(clock),
             self.rules_row(),
             is_base_used
-                .then(|| opinion(Priority::Command, base.level, describe_base(&base.cause))),
+                .then(|| new_row(Priority::Command, base.level, describe_base(&base.cause))),
         ];
 
         let decision = decide(&sources);
@@ -90,9 +90,9 @@ impl Output {
         }
     }
 
-    fn safety_row(&self, sources: &Sources, clock: &WallClock) -> Option<Opinion> {
+    fn safety_row(&self, sources: &Sources, clock: &WallClock) -> Option<PriorityRow> {
         if let Some(cause) = sources.cutoff {
-            let mut row = opinion(Priority::Safety, Level::OFF, cause.description());
+            let mut row = new_row(Priority::Safety, Level::OFF, cause.description());
             if let Some(time) = self.rest_ends_at().and_then(|at| clock.format(at)) {
                 row.until_time = time;
             } else if let Some(rest) = self.settings.rest {
@@ -102,13 +102,13 @@ impl Output {
         }
 
         if let Some((level, uptime)) = sources.restart_hold.zip(self.restarts.held_until()) {
-            let mut row = opinion(Priority::Safety, level, Cause::RestartLoop.description());
+            let mut row = new_row(Priority::Safety, level, Cause::RestartLoop.description());
             row.until = format!("Solder has run for {}", write_duration(uptime));
             return Some(row);
         }
 
         if let Some(level) = sources.retired {
-            return Some(opinion(Priority::Safety, level, Cause::Reload.description()));
+            return Some(new_row(Priority::Safety, level, Cause::Reload.description()));
         }
 
         if let Some(level) = sources.failsafe {
@@ -119,7 +119,7 @@ impl Output {
             } else {
                 Delay::Failsafe.to_string()
             };
-            return Some(opinion(Priority::Safety, level, reason));
+            return Some(new_row(Priority::Safety, level, reason));
         }
 
         let cause = sources.block.filter(|_| sources.manual.is_none())?;
@@ -138,11 +138,14 @@ impl Output {
             }
             _ => "a command or the rules' next change",
         };
-        Some(Opinion { until: until.to_owned(), ..opinion(Priority::Safety, Level::OFF, reason) })
+        Some(PriorityRow {
+            until: until.to_owned(),
+            ..new_row(Priority::Safety, Level::OFF, reason)
+        })
     }
 
     /// The row of an output whose rules wait for a command to another output of its interlock.
-    fn waiting_row(&self, wait: &Wait, clock: &WallClock) -> Opinion {
+    fn waiting_row(&self, wait: &Wait, clock: &WallClock) -> PriorityRow {
         let Wait { output, command, deadline } = wait;
         let by = command.cause.name();
         let reason =
@@ -160,22 +163,22 @@ impl Output {
             }
             _ => "a command or the rules' next change".to_owned(),
         };
-        Opinion { until, until_time, ..opinion(Priority::Safety, Level::OFF, reason) }
+        PriorityRow { until, until_time, ..new_row(Priority::Safety, Level::OFF, reason) }
     }
 
-    fn limit_row(&self, cause: &Cause) -> Opinion {
+    fn limit_row(&self, cause: &Cause) -> PriorityRow {
         let reason = match self.limit.conditions().obstacle() {
             Some((condition, _)) => format!("a limit needs {condition}"),
             None if self.limit.is_unreadable() => "its limit cannot be read".to_owned(),
             None => cause.description(),
         };
-        opinion(Priority::Limit, Level::OFF, reason)
+        new_row(Priority::Limit, Level::OFF, reason)
     }
 
-    fn override_row(&self, clock: &WallClock) -> Option<Opinion> {
-        let row = |level, cause: &Cause| Opinion {
+    fn override_row(&self, clock: &WallClock) -> Option<PriorityRow> {
+        let row = |level, cause: &Cause| PriorityRow {
             by: cause.name(),
-            ..opinion(Priority::Override, level, format!("set by {}", cause.name()))
+            ..new_row(Priority::Override, level, format!("set by {}", cause.name()))
         };
         if let Some((level, cause)) = self.attempted() {
             return Some(row(level, cause));
@@ -185,7 +188,7 @@ impl Output {
         let deadline = self.override_deadline();
         let until_time = deadline.and_then(|at| clock.format(at));
 
-        Some(Opinion {
+        Some(PriorityRow {
             until: self.override_ends(current.action(), until_time.is_some()).join(" or "),
             until_time: until_time.unwrap_or_default(),
             keep: matches!(current.action(), Action::Keep(_)),
@@ -198,7 +201,7 @@ impl Output {
         })
     }
 
-    /// See `Opinion::then`.
+    /// See `PriorityRow::then`.
     fn after_override(&self, action: Action) -> String {
         if !matches!(action, Action::Timed(Level::OFF, _)) {
             return String::new();
@@ -211,7 +214,7 @@ impl Output {
             _ if self.is_in_failsafe() && may_come_on => "its failsafe decides".to_owned(),
             Some(level) => level.to_string(),
             None if self.rules.has_rules() && !has_expired => "its rules decide".to_owned(),
-            None => Opinion::STAYS_OFF.to_owned(),
+            None => PriorityRow::STAYS_OFF.to_owned(),
         }
     }
 
@@ -251,7 +254,7 @@ impl Output {
         ends
     }
 
-    fn rules_row(&self) -> Option<Opinion> {
+    fn rules_row(&self) -> Option<PriorityRow> {
         let rules = &self.rules;
         let Some((level, cause)) = self.sources().rules else {
             let reason = if self.is_momentary() {
@@ -261,11 +264,11 @@ impl Output {
             } else {
                 "no rule knows its input yet".to_owned()
             };
-            let row = Opinion { priority: Priority::Rules, reason, ..Opinion::default() };
+            let row = PriorityRow { priority: Priority::Rules, reason, ..PriorityRow::default() };
             return rules.has_rules().then_some(row);
         };
 
-        let mut row = opinion(Priority::Rules, level, cause.name());
+        let mut row = new_row(Priority::Rules, level, cause.name());
         if rules.is_lingering() {
             row.note = Note::MinOn.to_string();
         } else if let Some((part, rule)) = rules.source().zip(rules.source_rule()) {
@@ -352,8 +355,8 @@ impl Output {
     }
 }
 
-fn opinion(priority: Priority, level: Level, reason: String) -> Opinion {
-    Opinion { priority, level: level.to_string(), reason, ..Opinion::default() }
+fn new_row(priority: Priority, level: Level, reason: String) -> PriorityRow {
+    PriorityRow { priority, level: level.to_string(), reason, ..PriorityRow::default() }
 }
 
 /// Explains the level that remains without rules or an override. Its cause may have ended since.

@@ -146,7 +146,7 @@ impl<'a> Interlocks<'a> {
             other.is_idle = false;
 
             // A reload that adds or redefines a member must not interrupt the running output.
-            if is_on && other.driver.is_newcomer() {
+            if is_on && other.driver.is_fresh_from_reload() {
                 continue;
             }
 

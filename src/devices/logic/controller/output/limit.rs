@@ -111,7 +111,7 @@ impl Output {
         }
 
         if self.manual.is_timed_on() {
-            self.replies.answer_pulse_waiters(Outcome::Unknown(self.limit.failure(inputs)));
+            self.replies.respond_to_pulse_waiters(Outcome::Unknown(self.limit.failure(inputs)));
         }
         self.cancel_manual_on(Cause::Limit);
     }

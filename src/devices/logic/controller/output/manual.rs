@@ -116,7 +116,7 @@ impl Override {
 
 #[derive(Clone, Debug)]
 pub(super) struct Manual {
-    /// The level while neither an override nor a rule has an opinion.
+    /// The level while neither an override nor a rule wants a level.
     base: Demand,
     current: Option<Override>,
     /// A command has taken effect since the start.
@@ -249,7 +249,7 @@ impl Manual {
         self.current.as_ref()
     }
 
-    /// Sets what applies while neither an override nor a rule has an opinion.
+    /// Sets what applies while neither an override nor a rule wants a level.
     pub(super) fn fall_back_to(&mut self, demand: Demand) {
         self.base = demand;
     }

@@ -2,7 +2,7 @@
 //! (`decision`), and `drive` turns the result into calls of the driver.
 //!
 //! A command starts as an [attempt]. The *failsafe* holds the output at its safe
-//! level while the board has no quorum. Both are temporary, so there are three views:
+//! level while the board is cut off. Both are temporary, so there are three views:
 //!
 //! - `wanted` is the result of the whole table. The driver sets this level.
 //! - `requested` ignores the failsafe, and the hold in a [restart loop](restart_loop).
@@ -92,8 +92,8 @@ impl Output {
         has_synced: bool,
         bugs: Bugs,
     ) -> Self {
-        let needs_quorum = settings.failsafe.is_some_and(|failsafe| failsafe.after.is_some());
-        let starts_safe = needs_quorum && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
+        let needs_cluster = settings.failsafe.is_some_and(|failsafe| failsafe.after.is_some());
+        let starts_safe = needs_cluster && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
 
         Output {
             safety: Safety::new(now, starts_safe),
@@ -191,7 +191,7 @@ impl Output {
             failsafe: self.is_in_failsafe().then(|| self.settings.safe_level()),
             manual: self.manual.current().map(|it| (it.action().level(), it.cause())),
             block: self.safety.block(),
-            rules: self.rules.opinion().filter(|_| !self.is_momentary()),
+            rules: self.rules.wanted().filter(|_| !self.is_momentary()),
             last_command: self.manual.base(),
         }
     }

@@ -105,7 +105,7 @@ impl RestartState {
 
     /// A client has caused the output's next level, so this run does not count. Once a hold has
     /// begun, only a stable run clears the count.
-    fn excuse(&mut self) {
+    fn discount_run(&mut self) {
         if self.held_until().is_none() {
             self.phase = Phase::Free;
             if !self.has_had_hold {
@@ -148,7 +148,7 @@ impl Output {
 
     /// Tells whether restarts would switch the output between this level and another.
     fn is_cycled_at(&self, level: Level) -> bool {
-        if level == self.safe_level() || !self.may_start_unasked() {
+        if level == self.safe_level() || !self.may_start_without_command() {
             return false;
         }
 
@@ -159,7 +159,7 @@ impl Output {
     }
 
     /// An output that does not catch up still obeys `initial`, `if-unknown` and `for`.
-    fn may_start_unasked(&self) -> bool {
+    fn may_start_without_command(&self) -> bool {
         let mut rules = self.rules.iter();
         let has_fallback = rules.any(|(_, rule)| {
             rule.wants_on() && (rule.trust() != Trust::Current || rule.starts_by_timer())
@@ -171,7 +171,7 @@ impl Output {
     /// Ends the hold for a command that cannot be a repetition from an earlier run.
     pub(crate) fn admit_fresh_command(&mut self, action: Action) {
         if action == Action::Auto || action.level() != self.safe_level() {
-            self.restarts.excuse();
+            self.restarts.discount_run();
             self.restarts.phase = Phase::Free;
         }
     }
@@ -238,7 +238,7 @@ impl Output {
     }
 
     /// A client has edited the rules or the limit, so this run does not count.
-    pub(crate) fn excuse_restart(&mut self) {
-        self.restarts.excuse();
+    pub(crate) fn discount_restart(&mut self) {
+        self.restarts.discount_run();
     }
 }

@@ -49,7 +49,7 @@ impl Output {
 
         let previous = self.to_saved(now).level();
         self.abort_attempt(Failure::Reloading);
-        self.replies.answer_pulse_waiters(Outcome::Unknown(Failure::Reloading));
+        self.replies.respond_to_pulse_waiters(Outcome::Unknown(Failure::Reloading));
         self.cancel_manual_on(Cause::Reload);
         self.rules.end_hold_times(now);
 
@@ -134,7 +134,7 @@ impl Output {
         self.decisions += 1;
     }
 
-    /// The level that the output has after its retirement, unless a rule has an opinion.
+    /// The level that the output has after its retirement, unless a rule wants a level.
     fn level_after(&self, retired: RetiredOutput) -> Level {
         if self.is_guarded() || self.settings.longest_on.is_some() {
             Level::OFF

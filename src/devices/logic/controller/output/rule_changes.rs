@@ -87,7 +87,7 @@ impl Output {
         }
 
         if previous.is_none() && !is_event && self.rules.yields_to_last_command() {
-            // The last command is newer than the rules' first opinion.
+            // The last command is newer than the first level that the rules want.
             self.manual.hold_base(now);
         } else {
             self.decisions += 1;

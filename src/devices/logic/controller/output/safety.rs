@@ -97,7 +97,7 @@ impl Safety {
 
 impl Output {
     /// Tells whether the config has `failsafe-after = "never"`.
-    pub(crate) fn runs_without_quorum(&self) -> bool {
+    pub(crate) fn runs_while_cut_off(&self) -> bool {
         self.settings.failsafe.is_some_and(|failsafe| failsafe.after.is_none())
     }
 
@@ -215,8 +215,8 @@ impl Output {
         Some(self.driver.off_since() + rest)
     }
 
-    /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`.
-    /// It ends when the quorum has been back for the same time.
+    /// The failsafe starts when the board has been cut off, without a command, for
+    /// `failsafe.after`. It ends when the board has been current again for the same time.
     ///
     /// In a history conflict, this board may have lost the command that ended the present level. So
     /// only a command that is newer than the conflict delays the failsafe.
@@ -224,15 +224,15 @@ impl Output {
         let Some(after) = self.settings.failsafe.and_then(|failsafe| failsafe.after) else {
             return;
         };
-        let has_quorum = link.has_quorum() && link.conflict_since().is_none();
+        let is_current = link.is_current() && link.conflict_since().is_none();
         let since = link.since();
 
-        let is_recovering = has_quorum && self.safety.failsafe == FailsafeState::Active;
+        let is_recovering = is_current && self.safety.failsafe == FailsafeState::Active;
         if is_recovering && timer.is_due(since + after) {
             self.safety.failsafe = FailsafeState::Inactive;
         }
 
-        let is_pending = !has_quorum && !self.is_in_failsafe();
+        let is_pending = !is_current && !self.is_in_failsafe();
         let unattended_since = since.max(self.safety.commanded_at);
         let is_in_doubt = link.conflict_since().is_some_and(|at| at >= self.safety.commanded_at);
         if is_pending && (is_in_doubt || timer.is_due(unattended_since + after)) {
@@ -295,6 +295,6 @@ impl Output {
 
     /// Tells whether the output runs its rules although the board has not reached the cluster yet.
     pub(crate) fn starts_alone(&self, link: &ClusterLink) -> bool {
-        !link.has_synced() && self.runs_without_quorum()
+        !link.has_synced() && self.runs_while_cut_off()
     }
 }

@@ -21,7 +21,7 @@ impl ReportPublisher {
         board: BoardView,
         timer: &mut Deadlines,
     ) -> Option<Effect> {
-        if !board.link.has_quorum() || devices.is_empty() {
+        if !board.link.is_current() || devices.is_empty() {
             return None;
         }
 

@@ -119,7 +119,7 @@ impl ReportPublisher {
         let mut reports = Vec::new();
 
         for (name, device) in devices.iter_mut() {
-            let must_yield = is_for_results && !device.is_answering();
+            let must_yield = is_for_results && !device.has_waiting_client();
             let stays_masked = device.needs_mask(board.link.has_alarm(), self.lease)
                 && device.is_mask_published(board.keys.device(name));
             if device.outbox().is_in_flight() || must_yield || stays_masked {
@@ -259,7 +259,9 @@ fn next_reserve(devices: &Devices, link: &ClusterLink) -> Option<ReservePurpose>
     }
 
     let is_ready = |device: &Device| {
-        device.is_answering() && device.outbox().due().is_some() && !device.outbox().is_in_flight()
+        device.has_waiting_client()
+            && device.outbox().due().is_some()
+            && !device.outbox().is_in_flight()
     };
     let has_result = devices.values().any(is_ready);
     Some(if has_result { ReservePurpose::CommandResult } else { ReservePurpose::Report })

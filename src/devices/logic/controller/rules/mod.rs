@@ -46,7 +46,7 @@ pub(crate) struct RuleSet {
     lingering: Option<(KeyPart, Demand)>,
     /// `is_waiting` is set only because of `min-off`.
     awaits_min_off: bool,
-    /// `None`: no rule has an opinion.
+    /// `None`: no rule wants a level.
     result: Option<Demand>,
     /// The rule that the result comes from. `None` after the end of a timer or of that rule.
     source: Option<KeyPart>,
@@ -166,7 +166,7 @@ impl RuleSet {
     }
 
     /// The rules' row of the priority table.
-    pub(crate) fn opinion(&self) -> Option<(Level, &Cause)> {
+    pub(crate) fn wanted(&self) -> Option<(Level, &Cause)> {
         if let Some((_, demand)) = self.lingering.as_ref().filter(|_| !self.wants_on()) {
             return Some((demand.level, &demand.cause));
         }

@@ -71,7 +71,7 @@ pub struct SavedState {
     /// The levels of the entries of `wires` that are between off and on, in millionths.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub dimmed: BTreeMap<String, u32>,
-    /// Missing if no rule had an opinion, or before version 0.3.0.
+    /// Missing if no rule wanted a level, or before version 0.3.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rules: Option<SavedRules>,
     #[serde(skip_serializing_if = "Option::is_none")]

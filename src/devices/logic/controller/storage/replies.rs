@@ -1,4 +1,4 @@
-//! Decides when a local command is answered.
+//! Decides when a local command gets its response.
 //!
 //! A *remote* command has arrived in the key `set`, and the device's next report carries its
 //! result. A *local* command was given on this board. Its success is reported only once the new
@@ -18,8 +18,8 @@ use crate::{Control, Failure, Outcome};
 /// How long a local command waits for the cluster before it is saved in a file instead.
 const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A local command that the hardware has confirmed. It is answered once it would survive a power
-/// cut.
+/// A local command that the hardware has confirmed. It gets its response once it would survive a
+/// power cut.
 struct PendingReply {
     id: u64,
     name: String,
@@ -82,7 +82,7 @@ impl PendingReply {
             return Some(Durability::Replicated);
         }
 
-        let may_replicate = board.link.has_quorum() && !board.is_stopping;
+        let may_replicate = board.link.is_current() && !board.is_stopping;
         if may_replicate && !timer.is_due(self.since + REPLICATION_TIMEOUT) {
             return None;
         }
@@ -111,9 +111,9 @@ pub(crate) struct PendingReplies {
 }
 
 impl PendingReplies {
-    /// Answers a command for an output. A success waits until it is durable, so this returns
+    /// Responds to a command for an output. A success waits until it is durable, so this returns
     /// `None`.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &mut self,
         now: Duration,
         id: u64,
@@ -127,8 +127,8 @@ impl PendingReplies {
         None
     }
 
-    /// Like `answer`, for a virtual number that has been set.
-    pub(crate) fn answer_number(
+    /// Like `respond`, for a virtual number that has been set.
+    pub(crate) fn respond_to_number(
         &mut self,
         now: Duration,
         id: u64,
@@ -142,7 +142,7 @@ impl PendingReplies {
         }
 
         // A reading is published within the budget, like a sensor's, so the reply does not wait.
-        let durability = if link.has_quorum() { Durability::Replicated } else { Durability::Local };
+        let durability = if link.is_current() { Durability::Replicated } else { Durability::Local };
         Some(reply.into_effect(durability))
     }
 
@@ -165,7 +165,7 @@ impl PendingReplies {
     }
 }
 
-/// Answers a local command without waiting for the cluster or the durable file.
+/// Responds to a local command without waiting for the cluster or the durable file.
 pub(crate) fn unsaved_reply(device: &Device, id: u64, outcome: Outcome) -> Effect {
     let control = device.control();
     Effect::Reply { id, outcome, state: device.level_text(), control, is_replicated: false }

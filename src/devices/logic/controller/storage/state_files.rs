@@ -232,7 +232,7 @@ impl StateFiles {
     /// unreplicated state. If that has changed, it is written:
     ///
     /// - immediately, if a client waits, the process is stopping, or the file can be emptied;
-    /// - otherwise only without a quorum or during an alarm, after `UNREPLICATED_TIMEOUT` and
+    /// - otherwise only while cut off or during an alarm, after `UNREPLICATED_TIMEOUT` and
     ///   within the write budget.
     ///
     /// After a failed write, only a waiting client skips `RETRY_INTERVAL`.
@@ -264,10 +264,10 @@ impl StateFiles {
             return None;
         }
 
-        // With a quorum, only the write budget holds changes back. Writing them to the file instead
-        // would defeat the budget.
+        // On a current board, only the write budget holds changes back. Writing them to the file
+        // instead would defeat the budget.
         let since = *self.changed_at.get_or_insert(timer.now());
-        let can_publish = board.link.has_quorum() && !board.link.has_alarm();
+        let can_publish = board.link.is_current() && !board.link.has_alarm();
         let is_overdue = !can_publish && !is_blinking && timer.is_due(since + UNREPLICATED_TIMEOUT);
         let is_urgent = is_required || board.is_stopping || is_all_replicated;
         let may_write = is_urgent || (is_overdue && spend_budget(timer));

@@ -30,7 +30,7 @@ use std::mem;
 use serde_json::{Map, Value, json};
 use solder_device_logic::{
     Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health,
-    KeyPart, Opinion, UNKNOWN,
+    KeyPart, PriorityRow, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -266,7 +266,7 @@ impl Reconciler {
             Health::Healthy => true,
             // Home Assistant could not give an unavailable set point its first value.
             Health::Failed => state.number.is_some_and(|range| range.is_set_point()),
-            Health::Away => false,
+            Health::Offline => false,
         };
         let available = if is_available { ONLINE } else { OFFLINE };
         let mut parts = [
@@ -389,7 +389,7 @@ fn device_state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceSt
     let listed = list?.devices.as_ref()?.get(&name.name)?;
 
     let reason = format!("{} does not serve it", name.board);
-    Some(DeviceState { reason, health: Health::Away, ..DeviceState::from_listed(listed) })
+    Some(DeviceState { reason, health: Health::Offline, ..DeviceState::from_listed(listed) })
 }
 
 /// Returns true if an output has rules that `auto` can return it to. Paused rules count, so that
@@ -441,7 +441,7 @@ fn attributes_payload(state: &DeviceState) -> String {
     if let Some(control) = &state.control {
         fields.insert("decided_by".to_owned(), json!(control.decided_by));
 
-        if let Some(Opinion { until_time, until, then, .. }) = control.row(control.decided_by) {
+        if let Some(PriorityRow { until_time, until, then, .. }) = control.row(control.decided_by) {
             let end = if until_time.is_empty() { until } else { until_time };
             if !end.is_empty() {
                 fields.insert("until".to_owned(), json!(end));

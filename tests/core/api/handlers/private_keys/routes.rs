@@ -152,7 +152,7 @@ fn kv_routes_skip_private_keys_in_a_wider_prefix() {
 }
 
 #[test]
-fn watches_omit_past_and_new_events_of_private_keys() {
+fn watches_omit_old_and_new_events_of_private_keys() {
     let server = server_with_private_key();
     let mut stream = server.watch(&[
         json!({"create_request": prefix_range("/_solder/")}),

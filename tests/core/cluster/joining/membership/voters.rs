@@ -180,10 +180,10 @@ fn leadership_moves_before_a_cut_off_voter_is_replaced() {
     wait::until("the board serves again", || lan.can_read(2));
 }
 
-/// A replica is a board that joined with an invitation for `--role=replica`.
+/// A permanent learner joins with an invitation for `--role=replica`.
 #[test]
 #[ignore = "needs root"]
-fn replicas_are_never_promoted() {
+fn permanent_learners_are_never_promoted() {
     let mut lan = LanFixture::with_boards(3);
     lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--role=replica"]);

@@ -69,25 +69,25 @@ fn a_replacement_board_does_not_copy_the_leaders_damage() {
 
 #[test]
 #[ignore = "slow"]
-fn a_damaged_replica_does_not_stop_the_voters() {
+fn a_damaged_permanent_learner_does_not_stop_the_voters() {
     let (mut cluster, _) = start_invited(3);
     let url = cluster.cli(0).ok("invite --role replica");
-    let replica = start_board(&mut cluster, &["--discovery", url.trim()]);
-    cluster.stop(replica);
-    card_of(&cluster, replica).flip_in_database(NOTE);
+    let learner = start_board(&mut cluster, &["--discovery", url.trim()]);
+    cluster.stop(learner);
+    card_of(&cluster, learner).flip_in_database(NOTE);
 
-    let hold = hold_copies(&mut cluster, replica);
-    cluster.spawn(replica);
+    let hold = hold_copies(&mut cluster, learner);
+    cluster.spawn(learner);
     hold.wait();
     compact(&cluster, 0);
     assert_writable(&cluster, 0);
 
-    cluster.kill(replica);
+    cluster.kill(learner);
     assert_writable(&cluster, 0);
 
     hold.release();
-    cluster.spawn(replica);
-    wait_until_repaired(&cluster, replica);
+    cluster.spawn(learner);
+    wait_until_repaired(&cluster, learner);
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn a_flipped_bit_stays_until_auto_repair_is_on() {
 
 #[test]
 #[ignore = "slow"]
-fn a_single_board_cannot_notice_that_its_last_writes_are_gone() {
+fn a_single_board_cannot_notice_that_its_last_writes_are_lost() {
     let mut cluster = start_boards(1);
     cluster.put(0, "alarm", "earlier");
     let earlier = card_of(&cluster, 0).image();

@@ -70,7 +70,7 @@ pub(crate) struct Model {
     has_had_leftover_level: bool,
     /// A withdrawal may have kept the output off, so a restart may restore that "off".
     has_had_withdrawal: bool,
-    /// An outdated replica has restored a plain "off" that had ended. If a rule acts before the
+    /// An outdated store has restored a plain "off" that had ended. If a rule acts before the
     /// first snapshot, that "off" lasts until the rules want "off" too.
     pub(crate) may_have_outdated_off: bool,
     /// The longest `min-off` of the output and its thresholds.

@@ -28,8 +28,8 @@ pub(crate) enum Row {
     Command,
     /// `off for` has ended, and the output returns to the level that it had before.
     Return,
-    /// The board has restored an "on" from a replica that is out of date.
-    StaleReplica,
+    /// The board has restored an "on" from a local store that is out of date.
+    StaleStore,
     /// The maximum on time has expired.
     LongestOn,
     /// The rules want "off", but the output has not been on for its `min-on`.
@@ -58,7 +58,7 @@ impl Row {
             Row::Failsafe => "row: failsafe",
             Row::Command => "row: command",
             Row::Return => "row: return",
-            Row::StaleReplica => "row: stale replica",
+            Row::StaleStore => "row: stale store",
             Row::LongestOn => "row: longest-on",
             Row::MinOn => "row: min-on",
             Row::MinOff => "row: min-off",
@@ -117,7 +117,7 @@ impl Model {
     fn table(&self, view: &View, command: &Candidate) -> [RowState; 16] {
         let is_lasting_off = command.is_active.and(command.is_lasting_off());
         let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
-        // A board learns that its replica was out of date from its first snapshot of the store.
+        // A board learns that its local store was out of date from its first snapshot of the store.
         let is_stale = if view.has_restored_outdated_on && !view.has_snapshot { Maybe } else { No };
         let is_stale_off = if self.may_have_outdated_off { Maybe } else { No };
         let may_distrust = if self.rules.may_rely_on_untrusted_input() { Maybe } else { No };
@@ -148,8 +148,8 @@ impl Model {
                 is_on: command.is_on().into(),
             },
             RowState { row: Row::Return, applies: command.returns_on(), is_on: Yes },
-            RowState { row: Row::StaleReplica, applies: is_stale, is_on: Yes },
-            RowState { row: Row::StaleReplica, applies: is_stale_off, is_on: No },
+            RowState { row: Row::StaleStore, applies: is_stale, is_on: Yes },
+            RowState { row: Row::StaleStore, applies: is_stale_off, is_on: No },
             RowState {
                 row: Row::LongestOn,
                 applies: self.is_off_since_longest_on.into(),

@@ -1,7 +1,7 @@
 //! Follows one board of the fault simulator, in order to predict the level of its output `boiler`.
 //!
 //! The `Observer` records what the board receives in a [`View`], from which a [`Model`] makes the
-//! prediction. A board gets keys from its own replica of the store at a start, from a snapshot once
+//! prediction. A board gets keys from its local store at a start, from a snapshot once
 //! it reaches the cluster, and from a watch afterwards. Two kinds of keys matter: the boiler's
 //! settings ([`setting_keys`]), and the [`reports`] that carry the state of the other board's
 //! devices.
@@ -106,10 +106,10 @@ impl Observer {
         self.update_model();
     }
 
-    /// Resets the view for a new process. `rows` are the keys in the board's replica.
+    /// Resets the view for a new process. `rows` are the keys in the board's local store.
     pub(crate) fn restart(&mut self, board: &SimBoard, rows: &[KeyRow]) {
         let now = self.view.now;
-        // A *limit* is a setting that keeps the boiler off. The replica may have lost its last
+        // A *limit* is a setting that keeps the boiler off. The local store may have lost its last
         // edit.
         let is_limit_certain = self.restore_setting_rows(board, rows);
 

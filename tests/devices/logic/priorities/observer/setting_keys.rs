@@ -79,24 +79,24 @@ impl Observer {
         self.fetch_needed_devices(&old_rules);
     }
 
-    /// At a start, takes the settings from the board's replica, which may have lost the last edits.
-    /// Returns whether it is certain which limit the board has.
+    /// At a start, takes the settings from the board's local store, which may have lost the last
+    /// edits. Returns whether it is certain which limit the board has.
     ///
     /// A board also saves its limit in the *guard file*, so that a restart cannot bring back an
     /// older limit. The model therefore keeps the last limit that the board has seen. That limit is
-    /// certain if the replica has it or a newer one, or if it reached the file before the exit.
+    /// certain if the local store has it or a newer one, or if it reached the file before the exit.
     pub(super) fn restore_setting_rows(&mut self, board: &SimBoard, rows: &[KeyRow]) -> bool {
         let limit_key = Bytes::from(limit_key(self.view.board_id).as_str());
         let last_seen_limit = self.setting_rows.remove(&limit_key);
         self.replace_setting_rows(rows);
 
         let Some(seen) = last_seen_limit else {
-            // The board had no limit, but the replica or the file may still have a deleted one.
+            // The board had no limit, but the local store or the file may still have a deleted one.
             let was_limit_ever_written = self.written_settings.contains_key(&limit_key);
             return !was_limit_ever_written;
         };
-        let replica_limit = self.setting_rows.get(&limit_key);
-        if replica_limit.is_some_and(|limit| limit.rev >= seen.rev) {
+        let local_limit = self.setting_rows.get(&limit_key);
+        if local_limit.is_some_and(|limit| limit.rev >= seen.rev) {
             return true;
         }
 

@@ -94,7 +94,7 @@ impl Rules {
         self.combine(&[]);
     }
 
-    /// Starts again with the rules in the board's replica of the store, which may be out of date.
+    /// Starts again with the rules in the board's local store, which may be out of date.
     pub(crate) fn restart(&mut self, view: &View) {
         let new_rules = view.rules();
         let has_lost_rule = self.iter().any(|rule| !new_rules.contains(&rule));

@@ -71,7 +71,7 @@ impl World {
         let (state, first_step) = if uses_reserve {
             RemoteCommand::safe(revision, CallTimeouts::default())
         } else {
-            RemoteCommand::new(revision, Confirmation::Answer, CallTimeouts::default())
+            RemoteCommand::new(revision, Confirmation::Outcome, CallTimeouts::default())
         };
         let client_board = self.commands[id].client_board;
         let epoch = self.boards[client_board].epoch;
@@ -189,14 +189,14 @@ impl World {
         }
     }
 
-    /// Searches the reports that the client's replica has received after `revision`.
+    /// Searches the reports that the client's local store has received after `revision`.
     fn find_outcome(&self, command: &Command, revision: usize) -> Option<Outcome> {
         let board = &self.boards[command.client_board];
         let client = command.remote.as_ref().filter(|client| client.epoch == board.epoch)?;
         let report_key = command.key(&KeyPart::Info);
 
         // Revision `n` is at index `n - 1`, so this range starts just after `revision`. `get`
-        // returns `None` if the replica has not reached `revision` yet.
+        // returns `None` if the local store has not reached `revision` yet.
         for row in self.store.history.get(revision..board.applied_revision)?.iter().flatten() {
             if row.key == report_key
                 && let Ok(report) = serde_json::from_slice::<Report>(&row.value)

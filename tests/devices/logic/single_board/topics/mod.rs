@@ -54,7 +54,7 @@ const BRIDGE_STATE: &str = "shed/bridge/state";
 
 /// What the sender has published. `None`: nothing yet, or it is dead.
 #[derive(Clone, Copy, Default)]
-struct Truth {
+struct Model {
     is_full: Option<bool>,
     /// With the time of its message.
     temp: Option<(i32, Duration)>,
@@ -81,10 +81,10 @@ struct World {
     will_topic: &'static str,
     is_full: bool,
     remote: Broker,
-    remote_truth: Truth,
+    remote_model: Model,
     is_bridge_up: bool,
     broker: Broker,
-    truth: Truth,
+    model: Model,
 
     inputs: MqttInputs,
     inbox: Inbox,
@@ -144,10 +144,10 @@ impl World {
             sender: SenderState::Offline,
             is_full: false,
             remote: Broker::default(),
-            remote_truth: Truth::default(),
+            remote_model: Model::default(),
             is_bridge_up: true,
             broker: Broker::default(),
-            truth: Truth::default(),
+            model: Model::default(),
             inbox: Inbox::new(inputs.clone(), origin),
             is_connected: false,
             hall: start_board(&inputs),
@@ -182,19 +182,19 @@ impl World {
     }
 
     fn publish_full(&mut self) {
-        self.remote_truth.is_full = Some(self.is_full);
+        self.remote_model.is_full = Some(self.is_full);
         self.publish(FULL, if self.is_full { "ON" } else { "OFF" });
     }
 
     fn publish_temp(&mut self) {
         let temp = if self.rng.bool() { 2 } else { 20 };
-        self.remote_truth.temp = Some((temp, self.now));
+        self.remote_model.temp = Some((temp, self.now));
         self.publish(TEMP, &temp.to_string());
     }
 
     fn publish_will(&mut self) {
         self.sender = SenderState::Offline;
-        self.remote_truth = Truth::default();
+        self.remote_model = Model::default();
         self.publish(self.will_topic, "offline");
     }
 
@@ -240,7 +240,7 @@ impl World {
             self.count("bridges to a dead sender");
         } else {
             let retained = &self.remote.retained;
-            self.remote_truth = Truth {
+            self.remote_model = Model {
                 is_full: retained.get(FULL).map(|state| state == "ON"),
                 temp: retained.get(TEMP).map(|temp| (temp.parse().unwrap(), self.now)),
             };
@@ -258,7 +258,7 @@ impl World {
         if self.rng.bool() {
             self.remote.retained.clear();
             self.broker.retained.clear();
-            self.truth = Truth::default();
+            self.model = Model::default();
         }
     }
 
@@ -269,7 +269,7 @@ impl World {
         }
         let is_connecting = matches!(self.sender, SenderState::Connecting(_));
         if self.is_bridge_up && !is_connecting && self.every(50) {
-            self.truth = self.remote_truth;
+            self.model = self.remote_model;
             self.is_bridge_up = false;
         }
         if self.every(80) {
@@ -363,10 +363,10 @@ impl World {
     }
 
     fn check_outputs(&mut self) -> Result<(), String> {
-        if self.truth.is_full == Some(false) {
+        if self.model.is_full == Some(false) {
             self.justified_at.insert("pump", self.now);
         }
-        if self.truth.temp.is_some_and(|(temp, at)| temp < 5 && self.now < at + MAX_AGE) {
+        if self.model.temp.is_some_and(|(temp, at)| temp < 5 && self.now < at + MAX_AGE) {
             self.justified_at.insert("heater", self.now);
         }
 
@@ -395,7 +395,7 @@ impl World {
             self.connect_bridge();
         }
         if self.is_bridge_up {
-            self.truth = self.remote_truth;
+            self.model = self.remote_model;
         }
 
         self.run_board();

@@ -131,7 +131,7 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
     #[test]
-    fn what_a_service_answers() {
+    fn parses_the_response_of_a_discovery_service() {
         let host = |body: String| DiscoveryUrl::parse(&body).map(|url| url.host);
         assert_eq!(host(format!("http://board:2379/{TOKEN}")).as_deref(), Some("board:2379"));
         assert_eq!(host(format!("http://[fd00::1]:1/{TOKEN}\n")).as_deref(), Some("[fd00::1]:1"));

@@ -19,7 +19,7 @@ pub(super) fn prompt_early(
     saved: Vec<String>,
 ) -> CliResult<Option<String>> {
     let Ok(list) = async_io::block_on(client.accesses()) else { return Ok(given) };
-    let mut names: Vec<String> = list.accesses.into_iter().map(|access| access.name).collect();
+    let mut names: Vec<String> = list.accesses.into_iter().map(|token| token.name).collect();
     let Some(choice) = given.or_else(|| prompt_for_tokens(&names)) else { return Ok(None) };
 
     names.extend(saved);

@@ -1,8 +1,8 @@
 //! Overrides after a power cut, when a board starts without a quorum.
 //!
-//! The board then has only its own replica of the store, which may lack the last writes. An
-//! override (a command that contradicts the output's automations) that has already ended may still
-//! be in that replica, and must not come back for good.
+//! The board then has only its local store, which may lack the last writes. An override (a command
+//! that contradicts the output's automations) that has already ended may still be in that store,
+//! and must not come back for good.
 //!
 //! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
 //! fake hardware and virtual time. `put` writes a key below `devices/`. The automations here are
@@ -28,7 +28,7 @@ fn setup() -> BoardPair {
 }
 
 /// A command counts as newer than the first result of a rule that has not read its input yet. That
-/// must no longer hold once the command has expired. The replica is up to date in this test.
+/// must no longer hold once the command has expired. The local store is up to date in this test.
 #[test]
 fn threshold_takes_over_from_an_override_that_ended_before_the_first_reading() {
     let mut pair = setup();
@@ -60,7 +60,7 @@ fn stale_on_override_ends_when_the_board_reconnects() {
 
     pair.command(HALL, "heater", "on keep");
     pair.wait(secs(5));
-    let stale_replica = pair.store.snapshot();
+    let stale_store = pair.store.snapshot();
     pair.command(HALL, "heater", "off");
     pair.wait(secs(5));
 
@@ -68,9 +68,9 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     // cluster's "off". The higher version normally wins, but the override must end anyway: the
     // "off" is newer than the state that the board started with.
     pair.cut_power(HALL);
-    pair.start_offline(HALL, &stale_replica);
+    pair.start_offline(HALL, &stale_store);
     pair.set_input(HALL, "switch", Level::ON);
-    // Until it reconnects, the board obeys the `on keep` in its stale replica.
+    // Until it reconnects, the board obeys the `on keep` in its stale store.
     assert!(pair.is_on("heater"));
 
     pair.connect(HALL);
@@ -78,7 +78,7 @@ fn stale_on_override_ends_when_the_board_reconnects() {
 }
 
 /// A board also records `off keep` and `off for` in a file that is always synced to its disk. That
-/// file shows that `auto` has ended the override, whatever the stale replica says.
+/// file shows that `auto` has ended the override, whatever the stale store says.
 #[test]
 fn stale_off_override_is_not_restored() {
     for command in ["off keep", "off for 1h"] {
@@ -87,13 +87,13 @@ fn stale_off_override_is_not_restored() {
 
         pair.command(HALL, "heater", command);
         assert!(!pair.is_on_after("heater", secs(5)));
-        let stale_replica = pair.store.snapshot();
+        let stale_store = pair.store.snapshot();
 
         pair.command(HALL, "heater", "auto");
         assert!(pair.is_on_after("heater", secs(5)));
 
         pair.cut_power(HALL);
-        pair.start_offline(HALL, &stale_replica);
+        pair.start_offline(HALL, &stale_store);
         assert!(pair.is_on_after("heater", secs(5)), "{command:?} was restored");
     }
 }
