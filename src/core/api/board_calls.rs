@@ -4,6 +4,9 @@
 //! A request is a `BoardCall` or an extension's own enum in JSON, and its response is a
 //! `Result<Value, RemoteError>`. Boards of different versions exchange them, so names and fields
 //! must not change.
+//!
+//! A new call between members is not a `BoardCall`, but a topic (`board_calls` in
+//! `solder_cluster`).
 
 use std::time::Duration;
 

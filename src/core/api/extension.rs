@@ -36,6 +36,8 @@ pub trait Extension: Any {
 
     /// Serves another board's request, unless its JSON is not one of this extension's. See
     /// [`get_from_board`](crate::peers::get_from_board).
+    ///
+    /// A new call is a topic instead (`board_calls` in `solder_cluster`).
     fn serve_board_call<'a>(&self, _: &'a Api, _body: &str) -> Option<Boxed<'a, ApiResult<Value>>> {
         None
     }
