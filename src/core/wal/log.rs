@@ -59,15 +59,7 @@ pub struct Wal<D> {
     options: Options,
     rng: fastrand::Rng,
     ring: SegmentRing,
-    /// The header of the current segment.
-    header: SegmentHeader,
-    /// Where the next batch begins.
-    end: u64,
-    /// The number of the next batch.
-    next_batch: u64,
-    /// The last entry that was written.
-    last: EntryId,
-    hard_state: HardState,
+    tail: WalTail,
     /// Whether the last batch has yet to be synced.
     unsynced: bool,
     /// The fatal error that every later call returns.
@@ -88,12 +80,16 @@ enum WriteFormat {
     OldWithoutMarks,
 }
 
-/// The end of a WAL that was just created or recovered, where writing continues.
+/// The end of the WAL, where writing continues.
 #[derive(Default)]
 pub(super) struct WalTail {
+    /// The header of the current segment.
     pub header: SegmentHeader,
+    /// Where the next batch begins.
     pub end: u64,
+    /// The number of the next batch.
     pub next_batch: u64,
+    /// The last entry that was written.
     pub last: EntryId,
     pub hard_state: HardState,
 }
@@ -119,21 +115,7 @@ impl<D: Disk> Wal<D> {
         ring: SegmentRing,
         tail: WalTail,
     ) -> Wal<D> {
-        let WalTail { header, end, next_batch, last, hard_state } = tail;
-        Wal {
-            disk,
-            options,
-            rng,
-            ring,
-            header,
-            end,
-            next_batch,
-            last,
-            hard_state,
-            unsynced: false,
-            failed: None,
-            replacement: None,
-        }
+        Wal { disk, options, rng, ring, tail, unsynced: false, failed: None, replacement: None }
     }
 
     /// Creates a new WAL with its first segment.
@@ -167,7 +149,7 @@ impl<D: Disk> Wal<D> {
         assert!(
             !self.unsynced,
             "batch {} is written before the one before is durable",
-            self.next_batch
+            self.tail.next_batch
         );
 
         let result = self.write_records(records, members);
@@ -269,7 +251,7 @@ impl<D: Disk> Wal<D> {
     }
 
     fn write_format(&self) -> WriteFormat {
-        if self.header.version >= VERSION {
+        if self.tail.header.version >= VERSION {
             WriteFormat::Current
         } else if self.usable_spares() > 0 {
             WriteFormat::Upgrade
@@ -282,7 +264,7 @@ impl<D: Disk> Wal<D> {
     /// one segment.
     fn pack(&mut self, records: &[Record], format: WriteFormat) -> Vec<PackedBatch> {
         let mut batches: Vec<PackedBatch> = Vec::new();
-        let mut batch = PackedBatch::new(self.last, self.hard_state);
+        let mut batch = PackedBatch::new(self.tail.last, self.tail.hard_state);
         let mut encoded = Vec::new();
 
         for record in records {
@@ -362,10 +344,10 @@ impl<D: Disk> Wal<D> {
             return Err(error);
         }
 
-        self.end += batch_bytes;
-        self.next_batch += 1;
-        self.last = batch.last;
-        self.hard_state = batch.hard_state;
+        self.tail.end += batch_bytes;
+        self.tail.next_batch += 1;
+        self.tail.last = batch.last;
+        self.tail.hard_state = batch.hard_state;
         self.unsynced = true;
         Ok(())
     }
@@ -377,14 +359,14 @@ impl<D: Disk> Wal<D> {
         members: &Membership,
     ) -> Result<BlockWrite, WalError> {
         let slot = self.ring.current();
-        let start = block_start(self.end);
+        let start = block_start(self.tail.end);
         let mut bytes = Vec::new();
         if self.options.bugs.has(Bug::BatchesShareBlock) {
-            bytes = read_slot(&mut self.disk, slot, start, self.end - start)?;
+            bytes = read_slot(&mut self.disk, slot, start, self.tail.end - start)?;
         }
 
         let alignment = batch_alignment(self.options.bugs);
-        batch.encode(&self.header, self.next_batch, members, alignment, &mut bytes);
+        batch.encode(&self.tail.header, self.tail.next_batch, members, alignment, &mut bytes);
         bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
         Ok(BlockWrite { slot, start, bytes })
     }
@@ -392,17 +374,17 @@ impl<D: Disk> Wal<D> {
     /// Starts the next segment. All earlier batches must be durable. The new header is durable when
     /// this returns.
     fn start_segment(&mut self, members: &Membership) -> Result<(), WalError> {
-        assert!(!self.unsynced, "segment {} ends before it is durable", self.header.sequence);
+        assert!(!self.unsynced, "segment {} ends before it is durable", self.tail.header.sequence);
 
         let slot = self.ring.take_spare(&mut self.disk, self.options.segment_bytes)?;
         let header = SegmentHeader {
             version: VERSION,
-            sequence: self.header.sequence + 1,
-            first_batch: self.next_batch,
+            sequence: self.tail.header.sequence + 1,
+            first_batch: self.tail.next_batch,
             cluster: self.options.cluster,
             member: self.options.member,
-            preceding: self.last,
-            hard_state: self.hard_state,
+            preceding: self.tail.last,
+            hard_state: self.tail.hard_state,
             crc_seed: self.rng.u32(..),
             segment_bytes: self.options.segment_bytes,
             members: members.clone(),
@@ -424,8 +406,8 @@ impl<D: Disk> Wal<D> {
     fn enter_segment(&mut self, slot: Slot, header: SegmentHeader) {
         let bytes = u64::from(header.segment_bytes);
         self.ring.push_live(LiveSegment { segment: Segment::new(slot, header.clone()), bytes });
-        self.header = header;
-        self.end = BATCHES_START;
+        self.tail.header = header;
+        self.tail.end = BATCHES_START;
     }
 
     fn write_blocks(&mut self, blocks: &BlockWrite) -> Result<(), WalError> {
@@ -463,20 +445,24 @@ impl<D: Disk> Wal<D> {
 
     /// The bytes that the current segment has left for batches.
     fn segment_remaining(&self) -> u64 {
-        u64::from(self.header.segment_bytes) - self.end
+        u64::from(self.tail.header.segment_bytes) - self.tail.end
     }
 
     /// Treats the current segment as full, so that the next batch starts a new segment.
     fn close_segment(&mut self) {
-        self.end = self.header.segment_bytes.into();
+        self.tail.end = self.tail.header.segment_bytes.into();
     }
 
     /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
     /// use it to check that its WALs are still readable.
     pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
         self.check_not_failed()?;
-        assert!(!self.unsynced, "a mark is written before batch {} is durable", self.next_batch);
-        if self.header.version < VERSION || self.segment_remaining() < BLOCK {
+        assert!(
+            !self.unsynced,
+            "a mark is written before batch {} is durable",
+            self.tail.next_batch
+        );
+        if self.tail.header.version < VERSION || self.segment_remaining() < BLOCK {
             return Ok(());
         }
 
@@ -512,7 +498,7 @@ impl<D: Disk> Wal<D> {
     /// ends with the batch that reaches `bytes_max`. The WAL may be used between slices.
     pub fn check(&mut self, check: &mut WalCheck, bytes_max: u64) -> Result<CheckStatus, WalError> {
         self.check_not_failed()?;
-        let first_unsynced = self.next_batch - u64::from(self.unsynced);
+        let first_unsynced = self.tail.next_batch - u64::from(self.unsynced);
         check.read_slice(&mut self.disk, &self.ring, first_unsynced, bytes_max, self.options.bugs)
     }
 
@@ -529,11 +515,11 @@ impl<D: Disk> Wal<D> {
 
         // Without a batch, the new segment would pass as a spare if it lost its header.
         self.close_segment();
-        self.write(&[Record::HardState(self.hard_state)], members)?;
+        self.write(&[Record::HardState(self.tail.hard_state)], members)?;
         self.sync()?;
 
-        self.ring.retire_before(self.header.sequence);
-        Ok(self.last.index)
+        self.ring.retire_before(self.tail.header.sequence);
+        Ok(self.tail.last.index)
     }
 
     /// Deletes the damaged files that this or an earlier process has replaced. It writes nothing if
@@ -551,7 +537,7 @@ impl<D: Disk> Wal<D> {
     ) -> Result<(), WalError> {
         let Some(replacement) = &mut self.replacement else { return Ok(()) };
         let hard_state = match records.first() {
-            _ if !replacement.has_loss => self.hard_state,
+            _ if !replacement.has_loss => self.tail.hard_state,
             Some(Record::HardState(state)) => *state,
             _ => panic!("the first write after a loss does not begin with a hard state"),
         };
@@ -561,11 +547,8 @@ impl<D: Disk> Wal<D> {
             replacement.execute(&mut self.disk, &self.options, hard_state, members, seed)?;
         self.replacement = None;
 
-        self.enter_segment(slot, tail.header);
-        self.end = tail.end;
-        self.next_batch = tail.next_batch;
-        self.last = tail.last;
-        self.hard_state = tail.hard_state;
+        self.enter_segment(slot, tail.header.clone());
+        self.tail = tail;
         Ok(())
     }
 }
