@@ -41,7 +41,7 @@ fn a_limit_shows_its_reading_only_to_clients_that_see_all_devices() {
     assert_contains(&board.cli.fails("gpio set bath/heater on"), "bath/floor is 22");
     assert_contains(&guest.fails("gpio set bath/heater on"), "bath/floor is too high");
 
-    // The board answers a stored command in a key that the guest may read.
+    // The board responds to a stored command in a key that the guest may read.
     guest.ok("put devices/bath/heater/set on");
     let report = guest.wait_for("get devices/bath/heater/info", |info| info.contains("it needs"));
     assert!(!report.contains("is 22"), "{report}");

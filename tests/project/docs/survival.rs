@@ -33,7 +33,7 @@ const CELLS: &[(&str, [&str; 3])] = &[
     (
         "The SD card drops its last synced writes",
         [
-            "a_single_board_cannot_notice_that_its_last_writes_are_gone",
+            "a_single_board_cannot_notice_that_its_last_writes_are_lost",
             "learner_keeps_the_writes_that_the_only_voter_has_lost_and_stops_its_pump",
             "rolled_back_follower_catches_up_and_counts_for_the_quorum_again",
         ],
