@@ -92,6 +92,7 @@ pub fn run(seed: u64, config: Config, bugs: Bugs) -> SimResult<Stats> {
     let simulate = || Simulation::new(seed, config, bugs)?.run();
     let result = panic::catch_unwind(AssertUnwindSafe(simulate));
     IS_SIMULATING.set(false);
+    trace::finish_run(seed);
 
     result.unwrap_or_else(|_| Err(LAST_PANIC.take()))
 }

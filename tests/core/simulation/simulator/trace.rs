@@ -1,12 +1,14 @@
 //! Prints every event of a run if the environment variable `TRACE` is set. Use it with `SEED`,
 //! because the output of parallel runs is interleaved.
 //!
-//! A run is one simulation of a cluster. The replica is Solder's Raft core for one member, which
-//! does no I/O: it takes events and returns effects. In the output, `<-` marks an event, and `->`
-//! marks an effect. "Rolled back" means that the node's storage was restored from an older backup.
-//! Such a node follows a leader only after it has confirmed that leader.
+//! With `TRACE=hash`, each run prints only its seed and a hash of that output. A change that is
+//! meant to keep Raft's behaviour must keep every hash.
+//!
+//! In the output, `<-` marks an event for a node's replica, and `->` marks an effect.
 
+use std::cell::RefCell;
 use std::env;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 
 use solder_base::types::NodeId;
@@ -16,14 +18,29 @@ use solder_replica::{Effect, Event};
 use super::{Micros, SECOND};
 
 static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| env::var_os("TRACE").is_some());
+static IS_HASHED: LazyLock<bool> = LazyLock::new(|| env::var("TRACE").is_ok_and(|v| v == "hash"));
+
+thread_local! {
+    /// The lines of the run on this thread.
+    static HASHER: RefCell<DefaultHasher> = RefCell::default();
+}
 
 /// Lines are truncated, because entries can contain large values.
 const LINE_CHARS_MAX: usize = 400;
 
 /// Prints a line with a timestamp. `line` is only called if tracing is enabled.
 pub fn log(now: Micros, line: impl FnOnce() -> String) {
-    if *IS_ENABLED {
+    if *IS_HASHED {
+        HASHER.with_borrow_mut(|hasher| (now, line()).hash(hasher));
+    } else if *IS_ENABLED {
         eprintln!("{:.6} {:.LINE_CHARS_MAX$}", now as f64 / SECOND as f64, line());
+    }
+}
+
+/// Prints the hash of the run that has just ended on this thread, if `TRACE=hash`.
+pub fn finish_run(seed: u64) {
+    if *IS_HASHED {
+        println!("seed {seed} hash {:016x}", HASHER.take().finish());
     }
 }
 
