@@ -7,27 +7,22 @@
 //!   persisted, applied                 -----> +------+       reads, refused, catch up
 //! ```
 //!
-//! - `node`, `status`: the node's state and inputs; its accessors.
-//! - `requests`: client requests, and forwarding them to the leader.
-//! - `election`, `voting`, `first_election`: campaigns; votes; a faster first election after
-//!   startup.
-//! - `slow_elections`, `silent_leader`: elections that outlast the timeout; needless timeouts.
-//! - `leader`, `progress`, `quorum`: the leader's side of replication; per-peer flow control;
-//!   quorum checks.
-//! - `follower`, `replication`, `log_merge`: the follower's side: heartbeats; Appends; their
-//!   entries.
-//! - `log`, `log_tail`, `writes`: the in-memory log; how much of it is kept; pending WAL writes.
-//! - `reads`, `membership`, `transfer`: linearizable reads; membership changes; leadership
-//!   transfer.
-//! - `catch_up`: peers that need a copy of the store (Raft's snapshot).
-//! - `damaged_store`, `fresh_copy`: members that need a copy of a damaged or full store.
-//! - `proposals`: detection of duplicate proposals.
-//! - `rollback`, `lost_entries`: members whose storage was rolled back; how the leader notices.
-//! - `history`: members whose histories conflict, because a quorum has lost entries.
-//! - `disk_space`, `hung_disk`: members with a full or hung disk.
-//! - `relay`: learners that receive entries from a member other than the leader.
-//! - `outbox`, `ready`, `message`, `options`: the node's output, messages and configuration.
-//! - `codec`: the wire format of messages.
+//! `docs/internals/architecture/raft.md` explains the design. To read the
+//! Raft of the thesis, follow its order:
+//!
+//! | thesis | subject | file |
+//! |---|---|---|
+//! | figure 3.1 | The state and the messages | `state/mod.rs`, `message.rs`, `ready.rs` |
+//! | 3.3, 3.8 | Terms, and what is synced before a message is sent | `node/mod.rs` |
+//! | 3.4, 3.6.1, 9.6 | Elections | `node/election.rs` |
+//! | 3.5, 3.6.2 | Replication and commitment | `node/leader.rs`, `node/follower.rs`, `state/log.rs`, `state/progress.rs` |
+//! | 3.10 | Leadership transfer | `node/transfer.rs` |
+//! | 4 | Membership changes | `node/membership.rs` |
+//! | 5 | Compaction and snapshots | `node/catch_up.rs` |
+//! | 6 | Proposals and linearizable reads | `node/requests.rs` |
+//!
+//! Only `node` can change the state. Each folder in `additions` can only read it, and advises the
+//! node: `rollback`, `history`, `disk`, `relay` and `elections`.
 //!
 //! These invariants hold even if messages are lost, duplicated, delayed or reordered, and members
 //! crash:
@@ -38,53 +33,25 @@
 //! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append
 //!   acknowledgement.
 //!
-//! This module has no I/O errors. The caller owns the disk, sockets, clocks and threads, and exits
-//! on a fatal error. Time is counted in ticks, and randomness comes from a seeded generator. The
-//! commands in the log are opaque bytes.
+//! The caller owns the disk, sockets, clocks and threads, and exits on a fatal error. Time is counted
+//! in ticks, and randomness comes from a seeded generator. The commands in the log are opaque bytes.
+//! A member is *catching up* while it needs or receives a copy of the store, which is Raft's
+//! snapshot. Each `bugs.has(..)` is a deliberate bug that only a test can turn on, to show that the
+//! tests find it.
 
-mod catch_up;
+mod additions;
 mod codec;
-mod damaged_store;
-mod disk_space;
-mod election;
-mod first_election;
-mod follower;
-mod fresh_copy;
-mod history;
-mod hung_disk;
-mod leader;
-mod log;
-mod log_merge;
-mod log_tail;
-mod lost_entries;
-mod membership;
 mod message;
 mod node;
 mod options;
-mod outbox;
-mod progress;
-mod proposals;
-mod queue;
-mod quorum;
-mod reads;
 mod ready;
-mod relay;
-mod replication;
-mod requests;
-mod rollback;
-mod silent_leader;
-mod slow_elections;
-mod status;
-mod transfer;
-mod voting;
-mod writes;
+mod state;
 
-pub use history::{HistoryConflict, HistoryReport};
+pub use additions::history::{HistoryConflict, HistoryReport};
+pub use additions::relay::{RelayMessage, RelayRequest, ReplicationStatus};
+pub use additions::rollback::PeerMemory;
 pub use message::{Envelope, Message, RejectReason};
-pub use node::Node;
+pub use node::{Node, Role, Status};
 pub use options::{InitialState, Options, WalLoss};
-pub use progress::ProgressState;
 pub use ready::{Notice, Persist, ReadReady, Ready, Rejection, WriteTicket};
-pub use relay::{RelayMessage, RelayRequest, ReplicationStatus};
-pub use rollback::PeerMemory;
-pub use status::{PeerStatus, Role, Status};
+pub use state::progress::{PeerStatus, ProgressState};

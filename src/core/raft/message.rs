@@ -1,8 +1,7 @@
 //! The messages between nodes. `codec` defines their wire format.
 //!
 //! Heartbeats go out in numbered *rounds*. A quorum that acknowledges a round confirms that the
-//! sender still leads, which a linearizable read requires. A member is *catching up* while it
-//! receives a copy of the store (Raft's snapshot).
+//! sender still leads, which a linearizable read requires.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
@@ -56,12 +55,12 @@ pub enum Message {
         hint: EntryId,
         catching_up: bool,
     },
-    /// The sender's disk is nearly full (see `disk_space`).
+    /// The sender's disk is nearly full (see `additions::disk`).
     DiskFull,
-    /// The response to a heartbeat while the sender's disk is hung (see `hung_disk`).
+    /// The response to a heartbeat while the sender's disk is hung.
     DiskHung,
-    /// The sender's storage has lost synced data, and its log ends at `last` (see `rollback`). It
-    /// needs Appends or, with `catching_up`, a copy of the store.
+    /// The sender's storage has lost synced data, and its log ends at `last` (see
+    /// `additions::rollback`). It needs Appends or, with `catching_up`, a copy of the store.
     RolledBack {
         last: EntryId,
         catching_up: bool,
@@ -121,9 +120,22 @@ pub enum Message {
     },
     /// Tells the receiver to start an election immediately (thesis 3.10).
     TimeoutNow,
-    /// Lets learners get committed entries from other members instead of the leader. Sent only to
-    /// members that announced support for it when they connected (`PeerMemory::relays`).
+    /// Lets learners get committed entries from other members instead of the leader.
     Relay(RelayMessage),
+}
+
+impl Message {
+    /// Returns true for forwarded client requests and their responses. They stay valid in any term.
+    pub(crate) fn is_term_independent(&self) -> bool {
+        matches!(
+            self,
+            Message::Propose { .. }
+                | Message::ChangeMembers { .. }
+                | Message::ReadIndex { .. }
+                | Message::ReadIndexAt { .. }
+                | Message::Refuse { .. }
+        )
+    }
 }
 
 /// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a

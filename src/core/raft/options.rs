@@ -1,10 +1,7 @@
 //! The inputs for creating a node: its configuration, and the state restored from disk.
-//!
-//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). A learner's
-//! *relay source* is a member that sends it entries in place of the leader (see `relay`).
 
 use solder_base::types::{
-    Bugs, Entry, EntryId, HardState, Index, Lineage, Membership, NodeId, StartHistory,
+    Bugs, Entry, EntryId, HardState, Index, Lineage, Membership, NodeId, StartHistory, limits,
 };
 
 /// The configuration of a node. The caller decides the length of a tick.
@@ -49,6 +46,38 @@ pub struct Options {
     pub auto_repair: bool,
     /// Deliberate faults, which show that the tests detect them.
     pub bugs: Bugs,
+}
+
+impl Options {
+    /// Panics if a node cannot work with these options.
+    pub(crate) fn assert_valid(&self) {
+        assert!(
+            self.election_ticks > 0 && self.heartbeat_ticks > 0,
+            "time-outs of no ticks: {self:?}"
+        );
+
+        let entries_per_append = self.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES;
+        assert!(
+            entries_per_append < limits::APPEND_ENTRIES_MAX as u64,
+            "Appends with more entries than are read: {self:?}"
+        );
+    }
+
+    /// The most bytes of entries that are not yet applied and durable, so that a slow store or disk
+    /// does not fill the memory.
+    pub(crate) fn pending_bytes_max(&self) -> u64 {
+        self.uncommitted_bytes_max.saturating_add(self.apply_bytes_max)
+    }
+
+    /// The time between two heartbeats of an idle learner.
+    pub(crate) fn learner_heartbeat_ticks(&self) -> u32 {
+        self.heartbeat_ticks.max(self.election_ticks / 2)
+    }
+
+    /// The time between two repetitions of a vote request. It is shorter than any timeout.
+    pub(crate) fn repeat_ticks(&self) -> u32 {
+        (self.election_ticks / 2).max(1)
+    }
 }
 
 /// The state that a board finds on its disk when it starts.

@@ -31,6 +31,18 @@ pub struct Ready {
     pub notices: Vec<Notice>,
 }
 
+impl Ready {
+    /// Ignores `persist` and `apply`, which `Node::ready` fills in last.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.send.is_empty()
+            && self.send_after_persist.is_empty()
+            && self.reads.is_empty()
+            && self.refused.is_empty()
+            && self.catch_up.is_empty()
+            && self.notices.is_empty()
+    }
+}
+
 /// An event that users should know about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
