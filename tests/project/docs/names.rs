@@ -117,6 +117,11 @@ fn code_without_comments() -> String {
             }
         }
     }
+
+    // A scripted test of Raft is known by the name of its file.
+    for script in all_files("tests/core/scripts/raft") {
+        code.push_str(&format!("{}\n", script.display()));
+    }
     code
 }
 
