@@ -194,3 +194,12 @@ fn scalars_are_values() {
     pin_traits!(Bytes: Value);
     pin_traits!(SortTarget: Value);
 }
+
+/// Early releases documented these methods. They are hidden now, so rustdoc omits them.
+#[test]
+fn renamed_methods_keep_their_former_names() {
+    use solder::client::{Turn, Watch};
+
+    let _ = (Client::impatient, Client::of, Client::moves, Client::page);
+    let _ = (Client::page_of_led, Client::led_stream, Turn::elsewhere, Watch::patient);
+}

@@ -256,7 +256,7 @@ async fn usable_endpoint(client: &Client, url: &str, cluster_id: u64) -> Option<
         return None;
     }
 
-    let mut options = client.with_short_timeout().of(&endpoint).options().clone();
+    let mut options = client.with_short_timeout().for_endpoint(&endpoint).options().clone();
     // Without TLS, nothing has shown yet that this server may see the token.
     if !endpoint.is_tls() {
         options.authorization = None;

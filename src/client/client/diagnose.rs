@@ -26,9 +26,9 @@ impl Client {
     ///
     /// The flag is true for the local list, which may be stale.
     pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
-        // An `impatient` client fails if there is no leader, instead of waiting for an election.
+        // This client fails if there is no leader, instead of waiting for an election.
         let linearizable = MemberListRequest { linearizable: true };
-        let error = match self.impatient().member_list(&linearizable).await {
+        let error = match self.failing_without_leader().member_list(&linearizable).await {
             Ok(list) => return Ok((list, false)),
             Err(error) => error,
         };
@@ -78,7 +78,7 @@ impl Client {
     async fn reports(&self) -> Vec<Report> {
         let mut queries = Vec::new();
         for (index, endpoint) in self.options().endpoints.iter().enumerate() {
-            let client = self.with_short_timeout().of(endpoint);
+            let client = self.with_short_timeout().for_endpoint(endpoint);
             queries.push(Box::pin(async move {
                 let conditions = client.conditions().await;
                 (index, Report { endpoint: endpoint.to_string(), conditions })

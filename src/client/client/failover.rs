@@ -4,19 +4,6 @@
 //! each endpoint at most once. It *fails over* to the next endpoint if it cannot connect. Once a
 //! request is sent, it is repeated only if that is safe: a read after a transient error, or any
 //! call that was rejected for lack of disk space. A write whose outcome is unknown is not repeated.
-//!
-//! The names of these methods are part of the stable API:
-//!
-//! | Method        | Purpose                                                                 |
-//! |---------------|-------------------------------------------------------------------------|
-//! | `call`        | Sends a v3 API request, and decodes its response                        |
-//! | `page`        | Requests any other HTTP path, such as `/metrics`, and returns its text  |
-//! | `page_of_led` | Like `page`, but looks for a *led* endpoint: a member that has a leader |
-//! | `stream`      | Opens a streaming call, such as a snapshot                              |
-//! | `led_stream`  | Like `stream`, but fails when the member has no leader                  |
-//! | `impatient`   | Derives a client whose calls do not wait for an election                |
-//! | `of`          | Derives a client for a single endpoint                                  |
-//! | `moves`       | Counts the failovers                                                    |
 
 use std::collections::BTreeSet;
 use std::io;
@@ -153,16 +140,16 @@ impl Client {
     /// Returns a client with the same options whose calls fail immediately if the member knows of
     /// no leader.
     #[doc(hidden)]
-    pub fn impatient(&self) -> Client {
+    pub fn failing_without_leader(&self) -> Client {
         Client { requires_leader: true, ..Client::new(self.options().clone()) }
     }
 
-    /// Like `impatient`, but shares this client's connections and its choice of endpoint.
+    /// Like `failing_without_leader`, but shares this client's connections and its choice of endpoint.
     pub(super) fn requiring_leader(&self) -> Client {
         Client { requires_leader: true, ..self.clone() }
     }
 
-    /// The error for a body that `page` has returned, and that cannot be parsed.
+    /// The error for a body that `request_text` has returned, and that cannot be parsed.
     pub(super) fn invalid_response(&self, error: &serde_json::Error) -> ClientError {
         let endpoint = self.current_endpoint().to_string();
         ClientError::Broken { endpoint, what: format!("invalid response: {error}"), unknown: false }
@@ -188,7 +175,7 @@ impl Client {
 
     /// Returns a client with the same options that uses only this endpoint.
     #[doc(hidden)]
-    pub fn of(&self, endpoint: &Endpoint) -> Client {
+    pub fn for_endpoint(&self, endpoint: &Endpoint) -> Client {
         let options = Options { endpoints: vec![endpoint.clone()], ..self.options().clone() };
         Client { requires_leader: self.requires_leader, ..Client::new(options) }
     }
@@ -199,11 +186,11 @@ impl Client {
 
     /// The number of failovers: how often the preferred endpoint has changed.
     #[doc(hidden)]
-    pub fn moves(&self) -> u64 {
+    pub fn failover_count(&self) -> u64 {
         self.state().failovers
     }
 
-    /// Fails over to the next endpoint. `failovers` is the value that `moves` returned before the
+    /// Fails over to the next endpoint. `failovers` is the value that `failover_count` returned before the
     /// failed call.
     ///
     /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two
@@ -287,7 +274,7 @@ impl Client {
                 // "unreachable".
                 Err(error) => return Err(last_error.unwrap_or(error)),
             };
-            let failovers = self.moves();
+            let failovers = self.failover_count();
 
             let started = Instant::now();
             let received_bytes = AtomicUsize::new(0);
@@ -346,15 +333,20 @@ impl Client {
     /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may
     /// have side effects.
     #[doc(hidden)]
-    pub async fn page(&self, method: &str, path: &str) -> Result<String> {
+    pub async fn request_text(&self, method: &str, path: &str) -> Result<String> {
         self.fetch_text(method, path, self.options.command_timeout, RetryPolicy::Never).await
     }
 
-    /// Like `page`, but fails over after errors such as a missing leader. `timeout` is the timeout
+    /// Like `request_text`, but fails over after errors such as a missing leader. `timeout` is the timeout
     /// per endpoint. A GET is retried after any transient error. Other methods are retried only if
     /// the server rejected the request as unavailable.
     #[doc(hidden)]
-    pub async fn page_of_led(&self, method: &str, path: &str, timeout: Duration) -> Result<String> {
+    pub async fn request_text_with_failover(
+        &self,
+        method: &str,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<String> {
         let retry =
             if method == "GET" { RetryPolicy::IfTransient } else { RetryPolicy::IfRejected };
         self.fetch_text(method, path, timeout, retry).await
@@ -388,7 +380,7 @@ impl Client {
 
     /// Opens a stream that ends when the member loses its leader, so that the caller can fail over.
     #[doc(hidden)]
-    pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream> {
+    pub async fn stream_requiring_leader(&self, path: &str, body: &[u8]) -> Result<Stream> {
         self.stream_with(path, &[REQUIRE_LEADER], body).await
     }
 

@@ -175,7 +175,7 @@ impl Follower {
             WatchCreateRequest { start_revision: header.revision + 1, ..self.request.clone() };
         let watch = Watch::new(Cow::Owned(self.client.clone()), request)
             .after(scan.seen)
-            .patient(self.on_disconnect)
+            .retry_from_start(self.on_disconnect)
             .detect_stalls(!self.is_local_first);
         self.phase = Phase::Watching(Box::new(watch));
     }

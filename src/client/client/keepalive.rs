@@ -68,7 +68,7 @@ impl<'a> KeepAlive<'a> {
             let requested = Instant::now();
             // The failover count lets `fail_over` do nothing if a concurrent call has already
             // failed over.
-            let failovers = self.client.moves();
+            let failovers = self.client.failover_count();
             let error = match within(self.attempt_timeout(requested), self.once()).await {
                 Ok(response) if response.ttl <= 0 => return Ok(None),
                 Ok(response) => {
@@ -105,9 +105,11 @@ impl<'a> KeepAlive<'a> {
     pub async fn once(&self) -> Result<LeaseKeepAliveResponse, ClientError> {
         let request = rpc::encode(&LeaseKeepAliveRequest { id: self.lease });
         let exchange = async {
-            // `led_stream` asks the member to end the stream when it has no leader.
-            let mut stream =
-                self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
+            // `stream_requiring_leader` asks the member to end the stream when it has no leader.
+            let mut stream = self
+                .client
+                .stream_requiring_leader(LeaseKeepAliveRequest::TARGET.path, &request)
+                .await?;
             stream.next_or_fail("the server did not respond").await
         };
 

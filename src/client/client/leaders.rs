@@ -49,7 +49,7 @@ impl Leaders<'_> {
         loop {
             // The failover count lets `fail_over` do nothing if a concurrent call has already
             // failed over.
-            let failovers = self.client.moves();
+            let failovers = self.client.failover_count();
             let response = match self.receive().await {
                 Ok(response) => response,
                 Err(error) => {
@@ -97,7 +97,7 @@ impl Leaders<'_> {
         if self.stream.is_none() {
             let path = <LeaderRequest as StreamCall>::TARGET.path;
             // This stream ends if the member loses its Raft leader, so that the client fails over.
-            self.stream = Some(self.client.led_stream(path, &self.request).await?);
+            self.stream = Some(self.client.stream_requiring_leader(path, &self.request).await?);
         }
 
         let stream = self.stream.as_mut().expect("it was just opened");

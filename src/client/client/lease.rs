@@ -99,7 +99,7 @@ pub(super) fn ttl_seconds(ttl: Duration) -> Result<i64, Error> {
 async fn renew(client: &Client, id: i64, requested: Instant, ttl: Duration) -> Error {
     let mut keep_alive = KeepAlive::granted(client, id, requested, ttl);
     loop {
-        let failovers = client.moves();
+        let failovers = client.failover_count();
         match keep_alive.next().await {
             Ok(Some(_)) => {}
             // The TTL may have passed without a response. Only the cluster knows whether the lease
@@ -121,7 +121,7 @@ pub(super) async fn revoke(client: &Client, id: i64, ttl: Duration) -> Result<()
     let request = LeaseRevokeRequest { id };
     within(ttl, async {
         loop {
-            let failovers = client.moves();
+            let failovers = client.failover_count();
             match client.lease_revoke(&request).await {
                 Ok(_) => return Ok(()),
                 // The lease has expired, or an earlier attempt revoked it.

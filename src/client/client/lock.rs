@@ -131,7 +131,7 @@ struct LockTask {
 impl LockTask {
     async fn run(self) {
         while !self.dropped.is_closed() {
-            let failovers = self.client.moves();
+            let failovers = self.client.failover_count();
             match self.queue_once().await {
                 Ok(()) => return,
                 Err(error) if error.is_temporary() || is_expired(&error) => {

@@ -53,6 +53,7 @@ mod watch_position;
 // The documentation lists methods in the order of their modules, so etcd's many calls come last.
 mod calls;
 mod compat;
+mod former_names;
 
 pub use self::builder::{Addresses, ClientBuilder};
 pub use self::connection::Keepalive;

@@ -29,7 +29,7 @@ impl Client {
     ) -> Result<T> {
         let started = Instant::now();
         loop {
-            let failovers = self.moves();
+            let failovers = self.failover_count();
             let error = match attempt().await {
                 Err(error) if error.is_temporary() => error,
                 result => return result,

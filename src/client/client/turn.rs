@@ -18,7 +18,7 @@
 //! 3. `wait` returns when the lock is acquired.
 //! 4. `end` releases the lock.
 //!
-//! `Client::moves` counts failovers. Passing its earlier value to `fail_over` keeps concurrent
+//! `Client::failover_count` counts failovers. Passing its earlier value to `fail_over` keeps concurrent
 //! calls from failing over twice.
 
 use std::sync::{Mutex, PoisonError};
@@ -121,7 +121,7 @@ impl Turn<'_> {
     /// or was revoked, or is about to expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {
         let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.requested, self.ttl);
-        let mut last_failovers = self.client.moves();
+        let mut last_failovers = self.client.failover_count();
 
         loop {
             let timeout = returning(Timer::at(self.gives_up_at()), Ok(None));
@@ -131,7 +131,7 @@ impl Turn<'_> {
                 Err(error) => return error,
             }
 
-            let failovers = self.client.moves();
+            let failovers = self.client.failover_count();
             if failovers != last_failovers {
                 last_failovers = failovers;
                 self.failed_over.notify();
@@ -179,7 +179,7 @@ impl Turn<'_> {
     /// Waits until `key` may have been deleted, and reads it again.
     async fn watch_own_key(&self, key: &Bytes) -> Result<Option<FoundKey>, ClientError> {
         let Some(found) = self.find_own_key(key).await? else { return Ok(None) };
-        or(self.wait_for_delete(found), self.elsewhere()).await?;
+        or(self.wait_for_delete(found), self.failed_over()).await?;
         self.find_own_key(key).await
     }
 
@@ -205,7 +205,7 @@ impl Turn<'_> {
     /// create revision.
     pub async fn wait(&self) -> Result<RangeResponse, ClientError> {
         loop {
-            let failovers = self.client.moves();
+            let failovers = self.client.failover_count();
             match self.attempt().await {
                 Ok(Some(held)) => return Ok(held),
                 // The key was deleted, but the lease still exists. Queue again at the end.
@@ -226,7 +226,7 @@ impl Turn<'_> {
         let create_revision = self.enqueue().await?;
         while let Some(predecessor) = self.predecessor(create_revision).await? {
             // After a failover, the watch may be stuck at an endpoint that no longer responds.
-            let failed_over = self.elsewhere();
+            let failed_over = self.failed_over();
             or(self.wait_for_delete(predecessor), failed_over).await?;
         }
         self.confirm(create_revision).await
@@ -318,7 +318,7 @@ impl Turn<'_> {
 
     /// Returns when the lease has been renewed after a failover to another endpoint.
     #[doc(hidden)]
-    pub async fn elsewhere(&self) -> Result<(), ClientError> {
+    pub async fn failed_over(&self) -> Result<(), ClientError> {
         self.failed_over.notified().await;
         Ok(())
     }

@@ -38,7 +38,7 @@ pub struct Watch<'a> {
     request: WatchCreateRequest,
     position: ResumePosition,
     stream: Option<Stream>,
-    /// True once an endpoint has responded, or from the start after `patient`. Until then,
+    /// True once an endpoint has responded, or from the start after `retry_from_start`. Until then,
     /// connection errors are returned instead of retried.
     is_established: bool,
     /// Called with the reason, once each time the connection is lost.
@@ -84,7 +84,7 @@ impl<'a> Watch<'a> {
     /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called
     /// at the start of each outage.
     #[doc(hidden)]
-    pub fn patient(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
+    pub fn retry_from_start(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
         self.is_established = true;
         self.on_disconnect = Some(on_disconnect);
         self
@@ -106,7 +106,7 @@ impl<'a> Watch<'a> {
         loop {
             // The failover count lets `fail_over` do nothing if a concurrent call has already
             // failed over.
-            let failovers = self.client.moves();
+            let failovers = self.client.failover_count();
             match self.attempt().await {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
@@ -171,7 +171,7 @@ impl<'a> Watch<'a> {
             rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
         }
         // This stream ends if the member loses its leader, so that the watch can fail over.
-        let open = self.client.led_stream(WatchRequest::TARGET.path, &body);
+        let open = self.client.stream_requiring_leader(WatchRequest::TARGET.path, &body);
         let stream = if self.detects_stalls {
             let options = self.client.options();
             within(options.dial_timeout + options.command_timeout, open).await?
@@ -181,7 +181,7 @@ impl<'a> Watch<'a> {
 
         // Check the history at the same endpoint, with reads that fail immediately if it has no
         // leader.
-        let endpoint_client = self.client.of(stream.endpoint()).impatient();
+        let endpoint_client = self.client.for_endpoint(stream.endpoint()).failing_without_leader();
         self.seen.verify(&endpoint_client, &self.request.key).await?;
 
         self.stream = Some(stream);

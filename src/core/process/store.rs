@@ -115,8 +115,8 @@ impl ChangeStream {
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
 
-        // `led_stream` asks the member to end the stream when it has no leader.
-        let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
+        // `stream_requiring_leader` asks the member to end the stream when it has no leader.
+        let stream = client.stream_requiring_leader(WatchRequest::TARGET.path, &body).await?;
         Ok(ChangeStream { stream, is_mid_revision: false })
     }
 

@@ -6,7 +6,7 @@ use solder_device_logic::{DEVICES, DeviceKind, Level, Overview};
 use solder_process::{CliError, CliResult, ErrorCode};
 
 async fn overview(session: &Session) -> CliResult<Overview> {
-    let body = session.client.page("GET", "/devices").await?;
+    let body = session.client.request_text("GET", "/devices").await?;
     Ok(serde_json::from_str(&body)?)
 }
 

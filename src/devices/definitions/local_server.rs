@@ -45,7 +45,7 @@ impl LocalServer {
         // Root may change the files even if the server does not respond, or demands a login.
         let mut board = settings.name.clone();
         if unit.is_running
-            && let Ok(name) = client.page("GET", "/self/board").await
+            && let Ok(name) = client.request_text("GET", "/self/board").await
         {
             board = name.trim_end().to_owned();
         } else if settings.is_default_name
@@ -109,12 +109,12 @@ impl LocalServer {
 
     /// Lists the devices that the server runs, whatever its store says.
     pub(crate) async fn own_devices(&self) -> CliResult<Overview> {
-        let body = self.client.page("GET", "/devices?local").await?;
+        let body = self.client.request_text("GET", "/devices?local").await?;
         Ok(serde_json::from_str(&body)?)
     }
 
     pub(crate) async fn overview(&self) -> CliResult<Overview> {
-        let body = self.client.page("GET", "/devices").await?;
+        let body = self.client.request_text("GET", "/devices").await?;
         Ok(serde_json::from_str(&body)?)
     }
 }

@@ -224,7 +224,7 @@ async fn shows_ended_drain(
     listed: &BTreeMap<InstanceId, Instance>,
     session: &Session,
 ) -> CliResult<bool> {
-    let drains: Vec<RecordedDrain> = match session.client.page("GET", "/drains").await {
+    let drains: Vec<RecordedDrain> = match session.client.request_text("GET", "/drains").await {
         Ok(body) => parse_json(&body)?,
         // A token for one service may not list the drains. Only an undrained instance is then
         // known to be up to date.

@@ -27,7 +27,7 @@ impl ServiceListing {
         let service = service.map(validate_name).transpose().map_err(CliError::usage)?;
         // A separate client keeps a failover of this lookup from affecting the command's other
         // requests.
-        let client = session.client.impatient();
+        let client = session.client.failing_without_leader();
         let RawListing { catalog, keys } = client.services().list(service.as_deref()).await?;
 
         let services = match (catalog, service) {

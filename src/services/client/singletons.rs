@@ -23,7 +23,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn fetch(session: &Session) -> CliResult<Vec<SingletonState>> {
-    parse_json(&session.client.page("GET", "/singletons").await?)
+    parse_json(&session.client.request_text("GET", "/singletons").await?)
 }
 
 /// A singleton after the drain of the board that held it.

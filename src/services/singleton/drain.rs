@@ -56,7 +56,8 @@ impl Singleton<'_> {
     }
 
     async fn state_if_drained(&self, board: &str) -> Option<SingletonState> {
-        let body = within(REQUEST_TIMEOUT, self.client.page("GET", "/singletons")).await?.ok()?;
+        let body =
+            within(REQUEST_TIMEOUT, self.client.request_text("GET", "/singletons")).await?.ok()?;
         let states: Vec<SingletonState> = serde_json::from_str(&body).ok()?;
 
         let state = states.into_iter().find(|state| state.unit == self.unit.name)?;

@@ -76,7 +76,7 @@ async fn local_member_list(client: &Client) -> Result<Option<KnownMembersRespons
             continue;
         }
 
-        match client.of(endpoint).known_members().await {
+        match client.for_endpoint(endpoint).known_members().await {
             Ok(list) => return Ok(Some(list)),
             Err(error) if error.is_transient() && endpoints.len() == 1 => return Err(error),
             Err(_) => {}

@@ -173,11 +173,11 @@ async fn is_readable(route: &Route, revision: i64) -> MirrorResult<bool> {
 async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
     let Route { source, target, range, prefix } = route;
 
-    // A hanging member looks like an idle watch. `moves` counts the client's failovers, so it grows
+    // A hanging member looks like an idle watch. `failover_count` counts the client's failovers, so it grows
     // if this read has to go to another member.
-    let failovers = source.client.moves();
+    let failovers = source.client.failover_count();
     source.header(range).await?;
-    if source.client.moves() != failovers {
+    if source.client.failover_count() != failovers {
         let reason = format!("{}: the watched member is not responding", source.name);
         return Err(MirrorError::retry(reason));
     }

@@ -197,7 +197,8 @@ impl<'a> LeaseCopier<'a> {
         }
 
         let target = &self.route.target;
-        let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
+        let opening =
+            target.client.stream_requiring_leader(LeaseKeepAliveRequest::TARGET.path, &body);
         within(timeout, opening).await.on(target)
     }
 }

@@ -237,7 +237,7 @@ impl Worker<'_> {
             Ok(Some(job))
         };
         let failed_over = async {
-            turn.elsewhere().await?;
+            turn.failed_over().await?;
             Ok(None)
         };
         or(next, failed_over).await

@@ -164,8 +164,8 @@ impl KeyReader {
 
     fn fetch_self_info(&mut self) -> Result<serde_json::Value, ReadError> {
         // Do not fail over: another endpoint would describe a different board.
-        let first = self.client.of(&self.client.options().endpoints[0]);
-        let body = block_on(first.page("GET", "/self"))
+        let first = self.client.for_endpoint(&self.client.options().endpoints[0]);
+        let body = block_on(first.request_text("GET", "/self"))
             .map_err(|error| self.reads.record_error("self", error))?;
         serde_json::from_str(&body).map_err(ReadError::InvalidSelf)
     }

@@ -93,7 +93,7 @@ struct DeviceFollower {
     report_key: Option<String>,
     /// `None` while there is no contact.
     reports: Option<Follow>,
-    /// The value of `Client::moves` when `reports` was opened.
+    /// The value of `Client::failover_count` when `reports` was opened.
     failovers: u64,
     /// The newest report, with its revision.
     report: Option<(i64, Report)>,
@@ -192,7 +192,7 @@ impl DeviceFollower {
 
     fn open_watch(&mut self) {
         let client = &self.device.client;
-        self.failovers = client.moves();
+        self.failovers = client.failover_count();
         self.reports = self.report_key.as_ref().map(|key| client.kv().follow(key));
     }
 
@@ -221,7 +221,7 @@ impl DeviceFollower {
         }
 
         // The watch may be stuck at a board that no longer responds.
-        if self.failovers != self.device.client.moves() {
+        if self.failovers != self.device.client.failover_count() {
             self.open_watch();
         }
         Ok(())

@@ -83,7 +83,7 @@ impl Client {
     /// Returns the body of `GET /devices`.
     #[doc(hidden)]
     pub async fn get_devices(&self) -> Result<String> {
-        self.page_of_led("GET", "/devices", self.options().command_timeout).await
+        self.request_text_with_failover("GET", "/devices", self.options().command_timeout).await
     }
 }
 
@@ -184,7 +184,9 @@ impl Device {
     /// Returns the body of `GET /devices/BOARD/NAME`.
     #[doc(hidden)]
     pub async fn get(&self) -> Result<String> {
-        self.client.page_of_led("GET", &self.path(), self.client.options().command_timeout).await
+        self.client
+            .request_text_with_failover("GET", &self.path(), self.client.options().command_timeout)
+            .await
     }
 
     /// Sends a command or withdraws it, and returns the body of the response. `extra_time` extends
@@ -201,7 +203,9 @@ impl Device {
             let separator = if index == 0 { '?' } else { '&' };
             path += &format!("{separator}{name}={}", percent_encode(value, b""));
         }
-        self.client.page_of_led(method, &path, COMMAND_TIMEOUT.saturating_add(extra_time)).await
+        self.client
+            .request_text_with_failover(method, &path, COMMAND_TIMEOUT.saturating_add(extra_time))
+            .await
     }
 
     fn path(&self) -> String {

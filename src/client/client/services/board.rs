@@ -71,7 +71,7 @@ impl<'a> ServiceBoard<'a> {
     }
 
     pub(super) async fn name(&self) -> Result<String, ClientError> {
-        let list = self.client.of(self.endpoint).known_members().await?;
+        let list = self.client.for_endpoint(self.endpoint).known_members().await?;
         let id = list.header.unwrap_or_default().member_id;
 
         let member = list.members.into_iter().find(|member| member.id == id);

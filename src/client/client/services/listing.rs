@@ -121,7 +121,7 @@ impl Services {
             keys => Some(keys?),
         };
 
-        let catalog = match client.page("GET", &path).await {
+        let catalog = match client.request_text("GET", &path).await {
             Err(error) if error.kind() == ErrorKind::HttpStatus(404) => None,
             body => Some(body?),
         };

@@ -159,7 +159,7 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
 
 async fn fetch(device: &str, session: &Session) -> CliResult<HistoryResponse> {
     let path = format!("/page/past?device={}", input::percent_encode(device, b"/"));
-    match session.client.page("GET", &path).await {
+    match session.client.request_text("GET", &path).await {
         Ok(body) => Ok(serde_json::from_str(&body)?),
         Err(error) if error.kind() == ErrorKind::HttpStatus(404) => {
             Err(CliError::other("the server's version of Solder has no device history")

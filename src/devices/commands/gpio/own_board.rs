@@ -47,7 +47,7 @@ pub(super) async fn read_all_or_own(session: &Session) -> CliResult<Overview> {
 /// Returns the server's own board.
 pub(super) async fn read_own(session: &Session) -> CliResult<Overview> {
     let timeout = session.client.options().command_timeout;
-    match session.client.page_of_led("GET", "/devices?local", timeout).await {
+    match session.client.request_text_with_failover("GET", "/devices?local", timeout).await {
         Ok(body) => requests::parse_overview(&body),
         Err(error) => Err(requests::request_error(error).of_read()),
     }
@@ -56,7 +56,7 @@ pub(super) async fn read_own(session: &Session) -> CliResult<Overview> {
 /// Replaces the server's own board with all boards, if the server can list them promptly.
 pub(super) async fn add_other_boards(own: Overview, session: &Session) -> KnownDevices {
     // This does not fail over, because another server may know less about these devices.
-    let response = within(DETAILS_TIMEOUT, session.client.page("GET", "/devices")).await;
+    let response = within(DETAILS_TIMEOUT, session.client.request_text("GET", "/devices")).await;
     if let Some(Ok(body)) = response
         && let Ok(overview) = requests::parse_overview(&body)
     {

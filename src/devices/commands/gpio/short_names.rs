@@ -47,7 +47,7 @@ pub(super) async fn read_own_board(session: &Session) -> CliResult<(String, Over
     let name = match own.boards.keys().next() {
         Some(board) => board.clone(),
         // If the server does not report its name, the user gets a suggestion instead.
-        None => session.client.page("GET", "/self/board").await.unwrap_or_default(),
+        None => session.client.request_text("GET", "/self/board").await.unwrap_or_default(),
     };
     Ok((name.trim_end().to_owned(), own))
 }

@@ -121,7 +121,7 @@ fn check_labels(plan: &mut Plan, allows_missing: bool, overview: &Overview) {
 
 async fn read_overview(client: &Client) -> CliResult<Overview> {
     let timeout = client.options().command_timeout;
-    let error = match client.page_of_led("GET", "/devices", timeout).await {
+    let error = match client.request_text_with_failover("GET", "/devices", timeout).await {
         Ok(body) => return Ok(serde_json::from_str(&body)?),
         Err(error) => error,
     };

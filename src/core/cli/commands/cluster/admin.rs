@@ -90,9 +90,9 @@ pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> CliResult
 /// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that
 /// responds.
 async fn list_alarms(session: &Session) -> CliResult<AlarmResponse> {
-    // Without a leader, an `impatient` client fails immediately instead of waiting.
+    // Without a leader, this client fails immediately instead of waiting.
     // `needs_diagnosis` recognizes that kind of failure.
-    match session.client.impatient().alarm(&AlarmRequest::default()).await {
+    match session.client.failing_without_leader().alarm(&AlarmRequest::default()).await {
         Err(error) if needs_diagnosis(&error) => {
             let Ok(status) = session.client.status().await else { return Err(error.into()) };
             session.warn_local_view("alarms").await;
@@ -287,7 +287,7 @@ async fn explain_learner(error: CliError, target_id: u64, session: &Session) -> 
 /// the ID of that leader.
 async fn transfer_at_leader_endpoint(target_id: u64, session: &Session) -> CliResult<Option<u64>> {
     for endpoint in session.endpoints() {
-        let client = session.client.of(endpoint);
+        let client = session.client.for_endpoint(endpoint);
         let status = match client.status().await {
             Ok(status) => status,
             Err(error) if session.as_etcdctl => return Err(error.into()),

@@ -32,7 +32,7 @@ pub(super) async fn confirm(session: &Session, is_confirmed: bool) -> CliResult 
 const UNCHECKED: &str = "Before version 0.5, solder-render@, solder-mirror@ and solder-singleton@ need a credential too";
 
 async fn fetch(session: &Session) -> CliResult<Vec<AnonymousClients>> {
-    let json = session.client.page("GET", "/page/anonymous-clients").await?;
+    let json = session.client.request_text("GET", "/page/anonymous-clients").await?;
     serde_json::from_str(&json).map_err(CliError::other)
 }
 

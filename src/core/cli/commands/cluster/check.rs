@@ -142,7 +142,7 @@ pub(crate) async fn run(
 
 async fn measure_puts_and_gets(prefix: &str, session: &Session) -> (Value, Value) {
     // This client fails immediately without a leader. If it may only read, it still measures gets.
-    let client = session.client.impatient();
+    let client = session.client.failing_without_leader();
     let lease = store::grant(&client, LEASE_TTL_S).await;
     let id = lease.clone().unwrap_or(0);
     let key = format!("{prefix}{id:x}").into_bytes();
@@ -236,13 +236,13 @@ async fn fetch_metrics(
 /// Fetches the metrics from the target's endpoint, or through its peers if the endpoint leads to
 /// another board.
 async fn fetch_target_metrics(target: &Target, session: &Session) -> Result<String, TargetError> {
-    let client = session.client.of(&target.endpoint);
+    let client = session.client.for_endpoint(&target.endpoint);
     let direct = async {
         // Otherwise the local board would collect its metrics once for every member.
         if target.is_ambiguous() {
             target.check_route(&client).await?;
         }
-        let page = client.page("GET", "/metrics").await;
+        let page = client.request_text("GET", "/metrics").await;
         let page = page.map(|metrics| (responder_header(&metrics), metrics));
         target.verify(&client, page, |(header, _)| header).await
     };

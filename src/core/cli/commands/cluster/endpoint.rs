@@ -174,7 +174,7 @@ fn partial_failure(failed: Option<ClientError>) -> CliError {
 async fn defragment(target: &Target, session: &Session) -> Outcome<()> {
     let _progress = Progress::start(format_args!("defragmenting {}", target.name()));
 
-    let client = session.client.of(&target.endpoint);
+    let client = session.client.for_endpoint(&target.endpoint);
     let direct = async {
         target.check_route(&client).await?;
         client.defragment().await.map(drop).map_err(TargetError::Failed)
@@ -239,13 +239,13 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
 /// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active,
 /// and the cluster no longer waits for its founding boards.
 async fn check_health(target: &Target, session: &Session) -> EndpointHealth {
-    let client = session.client.of(&target.endpoint);
+    let client = session.client.for_endpoint(&target.endpoint);
 
-    // A member without a leader is unhealthy now, even if it gets one soon. An `impatient` client
+    // A member without a leader is unhealthy now, even if it gets one soon. This client
     // fails immediately in that case.
     let request = RangeRequest { key: b"health".into(), ..RangeRequest::default() };
     let started = Instant::now();
-    let read = client.impatient().range(&request).await;
+    let read = client.failing_without_leader().range(&request).await;
     let took = started.elapsed();
 
     let failure = match target.verify(&client, read, |read| &read.header).await {
@@ -343,7 +343,7 @@ async fn query_each<T>(
 }
 
 async fn query_status(target: &Target, session: &Session) -> Outcome<StatusResponse> {
-    let client = session.client.of(&target.endpoint);
+    let client = session.client.for_endpoint(&target.endpoint);
     let direct = target.verify(&client, client.status().await, |status| &status.header).await;
 
     let request = target.relay_request(RelayAction::Status, session);
@@ -355,7 +355,7 @@ async fn query_status(target: &Target, session: &Session) -> Outcome<StatusRespo
 }
 
 async fn query_hash(target: &Target, revision: i64, session: &Session) -> Outcome<HashKVResponse> {
-    let client = session.client.of(&target.endpoint);
+    let client = session.client.for_endpoint(&target.endpoint);
     let direct = async {
         // Otherwise the local board would hash its keys once for every member.
         if target.is_ambiguous() {

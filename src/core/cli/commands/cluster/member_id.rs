@@ -36,9 +36,12 @@ impl LookupError {
 
 /// The id of the member that `text` names.
 pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
-    // Without a leader, an `impatient` client fails immediately instead of waiting.
-    let list =
-        session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
+    // Without a leader, this client fails immediately instead of waiting.
+    let list = session
+        .client
+        .failing_without_leader()
+        .member_list(&MemberListRequest { linearizable: true })
+        .await;
     match (list, parse_id(text)) {
         (Ok(list), _) => match_member(text, &list.members).map_err(LookupError::into_cli_error),
         // The command itself will report the problem.

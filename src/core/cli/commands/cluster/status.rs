@@ -136,11 +136,12 @@ pub(crate) async fn run(session: &Session) -> CliResult {
 /// If the server is down, the JSON format still prints a result, with that condition.
 async fn fetch_overview(session: &Session) -> CliResult<String> {
     let timeout = session.client.options().command_timeout;
-    // `page_of_led` tries the next endpoint after an error such as a missing leader.
-    let error = match session.client.page_of_led("GET", "/page/overview", timeout).await {
-        Ok(text) => return Ok(text),
-        Err(error) => error,
-    };
+    // `request_text_with_failover` tries the next endpoint after an error such as a missing leader.
+    let error =
+        match session.client.request_text_with_failover("GET", "/page/overview", timeout).await {
+            Ok(text) => return Ok(text),
+            Err(error) => error,
+        };
 
     if error.kind() == ErrorKind::HttpStatus(404) {
         return Err(CliError::other(

@@ -36,7 +36,7 @@ struct DiscoveryUrl {
 }
 
 pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult {
-    let body = session.client.page("POST", &format!("/new?size={}", args.size)).await?;
+    let body = session.client.request_text("POST", &format!("/new?size={}", args.size)).await?;
     let Some(mut url) = DiscoveryUrl::parse(&body) else {
         return Err(CliError::other(
             "the server did not return a discovery URL. It may be an older version of Solder, or \
@@ -83,7 +83,7 @@ async fn external_host(url: &DiscoveryUrl, session: &Session) -> CliResult<Strin
     let endpoint: Endpoint = host.parse().map_err(CliError::other)?;
 
     let path = format!("/{}/_config/size", url.token);
-    match session.client.of(&endpoint).page("GET", &path).await {
+    match session.client.for_endpoint(&endpoint).request_text("GET", &path).await {
         Ok(_) if address.is_none() => Err(CliError::other(format!(
             "other boards cannot reach {}. Replace it in the URL with this board's network address",
             url.host
