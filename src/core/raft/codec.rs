@@ -10,7 +10,7 @@
 //! | `ProbeRequest` | `AppendRejected` with `prev` 2^62 - 1, without `catching_up` |
 //! | `CommitUpdate` | `Heartbeat` with `round` 0 |
 //! | `Alive` | `HeartbeatAck` with `round` 0 |
-//! | `DiskHung` | `HeartbeatAck` with `round` 2^62, without `has_room` |
+//! | `DiskHung` | `HeartbeatAck` with `round` 2^62, without `has_space` |
 
 use std::borrow::Cow;
 use std::fmt;
@@ -47,7 +47,7 @@ enum WireMessage<'a> {
     AppendAccepted { matched: Index },
     AppendRejected { prev: Index, hint: EntryId, catching_up: bool },
     Heartbeat { commit: Index, round: u64 },
-    HeartbeatAck { round: u64, has_room: bool },
+    HeartbeatAck { round: u64, has_space: bool },
     Propose { id: ProposalId, data: Cow<'a, Bytes> },
     ChangeMembers { id: ProposalId, change: MembershipChange, info: Cow<'a, Bytes> },
     ReadIndex { id: ProposalId },
@@ -72,8 +72,8 @@ impl<'a> WireMessage<'a> {
                 Self::AppendRejected { prev: PROBE_REQUEST_PREV, hint: last, catching_up: false }
             }
             Message::CommitUpdate { commit } => Self::Heartbeat { commit, round: NO_ROUND },
-            Message::DiskHung => Self::HeartbeatAck { round: DISK_HUNG_ROUND, has_room: false },
-            Message::Alive { has_room } => Self::HeartbeatAck { round: NO_ROUND, has_room },
+            Message::DiskHung => Self::HeartbeatAck { round: DISK_HUNG_ROUND, has_space: false },
+            Message::Alive { has_space } => Self::HeartbeatAck { round: NO_ROUND, has_space },
 
             // The other messages have a variant of their own.
             Message::VoteRequest { pre, last, transfer } => {
@@ -88,7 +88,7 @@ impl<'a> WireMessage<'a> {
                 Self::AppendRejected { prev, hint, catching_up }
             }
             Message::Heartbeat { commit, round } => Self::Heartbeat { commit, round },
-            Message::HeartbeatAck { round, has_room } => Self::HeartbeatAck { round, has_room },
+            Message::HeartbeatAck { round, has_space } => Self::HeartbeatAck { round, has_space },
             Message::Propose { id, ref data } => Self::Propose { id, data: Cow::Borrowed(data) },
             Message::ChangeMembers { id, change, ref info } => {
                 Self::ChangeMembers { id, change, info: Cow::Borrowed(info) }
@@ -113,8 +113,8 @@ impl<'a> WireMessage<'a> {
                 Message::ProbeRequest { last: hint }
             }
             Self::Heartbeat { commit, round: NO_ROUND } => Message::CommitUpdate { commit },
-            Self::HeartbeatAck { round: DISK_HUNG_ROUND, has_room: false } => Message::DiskHung,
-            Self::HeartbeatAck { round: NO_ROUND, has_room } => Message::Alive { has_room },
+            Self::HeartbeatAck { round: DISK_HUNG_ROUND, has_space: false } => Message::DiskHung,
+            Self::HeartbeatAck { round: NO_ROUND, has_space } => Message::Alive { has_space },
 
             // The other messages have a variant of their own.
             Self::VoteRequest { pre, last, transfer } => {
@@ -129,7 +129,7 @@ impl<'a> WireMessage<'a> {
                 Message::AppendRejected { prev, hint, catching_up }
             }
             Self::Heartbeat { commit, round } => Message::Heartbeat { commit, round },
-            Self::HeartbeatAck { round, has_room } => Message::HeartbeatAck { round, has_room },
+            Self::HeartbeatAck { round, has_space } => Message::HeartbeatAck { round, has_space },
             Self::Propose { id, data } => Message::Propose { id, data: data.into_owned() },
             Self::ChangeMembers { id, change, info } => {
                 Message::ChangeMembers { id, change, info: info.into_owned() }
@@ -246,8 +246,8 @@ mod tests {
         assert_encoding(Message::CommitUpdate { commit: Index(7) }, &[5, 7, 0]);
         assert_encoding(Message::Heartbeat { commit: Index(7), round: 3 }, &[5, 7, 3]);
         assert_encoding(Message::DiskHung, &[6, 128, 128, 128, 128, 128, 128, 128, 128, 64, 0]);
-        assert_encoding(Message::Alive { has_room: true }, &[6, 0, 1]);
-        assert_encoding(Message::HeartbeatAck { round: 3, has_room: true }, &[6, 3, 1]);
+        assert_encoding(Message::Alive { has_space: true }, &[6, 0, 1]);
+        assert_encoding(Message::HeartbeatAck { round: 3, has_space: true }, &[6, 3, 1]);
     }
 
     #[test]

@@ -33,11 +33,11 @@
 //! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append
 //!   acknowledgement.
 //!
-//! The caller owns the disk, sockets, clocks and threads, and exits on a fatal error. Time is counted
-//! in ticks, and randomness comes from a seeded generator. The commands in the log are opaque bytes.
-//! A member is *catching up* while it needs or receives a copy of the store, which is Raft's
-//! snapshot. Each `bugs.has(..)` is a deliberate bug that only a test can turn on, to show that the
-//! tests find it.
+//! The caller owns the disk, sockets, clocks and threads, and exits on a fatal error. Time is
+//! counted in ticks, and randomness comes from a seeded generator. The commands in the log are
+//! opaque bytes. A member is *catching up* while it needs or receives a copy of the store, which is
+//! Raft's snapshot. Each `bugs.has(..)` is a deliberate bug that only a test can turn on, to show
+//! that the tests find it.
 
 mod additions;
 mod codec;

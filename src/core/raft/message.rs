@@ -80,15 +80,15 @@ pub enum Message {
     CommitUpdate {
         commit: Index,
     },
-    /// `has_room` means that the sender would accept proposals if it were the leader.
+    /// `has_space` means that the sender would accept proposals if it were the leader.
     HeartbeatAck {
         round: u64,
-        has_room: bool,
+        has_space: bool,
     },
     /// Like `HeartbeatAck`, but acknowledges nothing. It shows that the sender is running, and
     /// tells a stale leader the newer term.
     Alive {
-        has_room: bool,
+        has_space: bool,
     },
     /// A proposal that a follower forwards to the leader. A request is forwarded at most once.
     Propose {

@@ -6,6 +6,9 @@
 //! | `Transfer` | copy the store to a member that is too far behind | `Replica` |
 //! | `Request`, `Response` | calls that bypass the log, such as a lease renewal | its caller |
 //! | `LinkTest`, `LinkReport` | find out which members can reach each other | its caller |
+//!
+//! A new call between members does not belong here. It is a topic (`board_calls` in
+//! `solder_cluster`).
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};

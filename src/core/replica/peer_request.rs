@@ -4,6 +4,9 @@
 //!
 //! The order of variants and fields is part of the wire format. "Since level N" names the protocol
 //! level that the receiver must support.
+//!
+//! A new call between members does not belong here. It is a topic (`board_calls` in
+//! `solder_cluster`).
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{LeaseId, NodeId};

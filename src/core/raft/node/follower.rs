@@ -213,8 +213,8 @@ impl Node {
             return;
         }
 
-        let has_room = self.disk.is_available() || self.disk.wants_fresh_copy();
-        self.send(from, Message::HeartbeatAck { round, has_room });
+        let has_space = self.disk.is_available() || self.disk.wants_fresh_copy();
+        self.send(from, Message::HeartbeatAck { round, has_space });
         self.report_problems(from, is_matched);
     }
 }

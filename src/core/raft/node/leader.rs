@@ -274,10 +274,10 @@ impl Node {
 
         let mut heartbeats = Vec::new();
         for (&id, peer) in leader.peers.iter_mut().filter(|(id, _)| members.is_voter(**id)) {
-            let answered_previous = peer.round + 1 == round;
-            let is_idle = answered_previous && peer.disk.is_available() && peer.is_up_to_date(log);
-            let round_to_answer = if may_skip && is_idle { None } else { Some(round) };
-            heartbeats.push((id, peer.heartbeat(log, round_to_answer)));
+            let acked_previous = peer.round + 1 == round;
+            let is_idle = acked_previous && peer.disk.is_available() && peer.is_up_to_date(log);
+            let round_to_ack = if may_skip && is_idle { None } else { Some(round) };
+            heartbeats.push((id, peer.heartbeat(log, round_to_ack)));
         }
         self.send_all(heartbeats);
     }

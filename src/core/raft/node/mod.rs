@@ -166,8 +166,8 @@ impl Node {
             Message::AppendRejected { prev, hint, catching_up } => {
                 self.on_append_rejected(from, prev, hint, catching_up);
             }
-            Message::HeartbeatAck { round, has_room } => {
-                self.on_heartbeat_ack(from, round, has_room)
+            Message::HeartbeatAck { round, has_space } => {
+                self.on_heartbeat_ack(from, round, has_space)
             }
             Message::Alive { .. } => {
                 self.mark_active(from);
@@ -203,7 +203,7 @@ impl Node {
             Message::Append { .. } | Message::Heartbeat { .. } | Message::CommitUpdate { .. }
         );
         if is_from_leader {
-            self.send(from, Message::Alive { has_room: self.disk.is_available() });
+            self.send(from, Message::Alive { has_space: self.disk.is_available() });
         }
     }
 

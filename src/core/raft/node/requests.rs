@@ -180,7 +180,7 @@ impl Node {
 
         let bugs = self.state.options.bugs;
         if bugs.has(Bug::ReadFromPausedLeader) {
-            self.answer_read(from, id, commit);
+            self.respond_to_read(from, id, commit);
             return Ok(());
         }
 
@@ -201,13 +201,13 @@ impl Node {
         }
 
         // The leader counts itself in every round.
-        let answered_by = |id| if id == self.id() { u64::MAX } else { self.read_round(id) };
-        let confirmed = quorum::quorum_value(self.state.voters(), answered_by).unwrap_or(0);
+        let round_of = |id| if id == self.id() { u64::MAX } else { self.read_round(id) };
+        let confirmed = quorum::quorum_value(self.state.voters(), round_of).unwrap_or(0);
 
         while let RoleState::Leader(leader) = &mut self.state.role
             && let Some(read) = leader.reads.pop_confirmed(confirmed, self.state.log.commit())
         {
-            self.answer_read(read.from, read.id, read.index);
+            self.respond_to_read(read.from, read.id, read.index);
         }
     }
 
@@ -223,7 +223,7 @@ impl Node {
         }
     }
 
-    fn answer_read(&mut self, from: NodeId, id: ProposalId, index: Index) {
+    fn respond_to_read(&mut self, from: NodeId, id: ProposalId, index: Index) {
         if from == self.id() {
             self.out.reads.push(ReadReady { id, index });
         } else {

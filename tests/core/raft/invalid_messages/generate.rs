@@ -77,7 +77,7 @@ fn message(u: &mut Unstructured, node: &Node) -> Result<Message> {
             catching_up: flag,
         },
         7 => Message::Heartbeat { commit: index, round: near(u, 1)? },
-        8 => Message::HeartbeatAck { round: near(u, 1)?, has_room: flag },
+        8 => Message::HeartbeatAck { round: near(u, 1)?, has_space: flag },
         9 => Message::Propose { id: request_id(u)?, data: zeros_up_to(u, 500)? },
         10 => Message::ChangeMembers {
             id: request_id(u)?,
@@ -96,7 +96,7 @@ fn message(u: &mut Unstructured, node: &Node) -> Result<Message> {
         16 => Message::RolledBack { last: id, catching_up: flag },
         17 => Message::ProbeRequest { last: id },
         18 => Message::CommitUpdate { commit: index },
-        19 => Message::Alive { has_room: flag },
+        19 => Message::Alive { has_space: flag },
         _ => Message::Relay(relay_message(u, node, index)?),
     })
 }

@@ -67,11 +67,11 @@ fn fields(message: &Message) -> String {
         }
         Message::ProbeRequest { last } => format!(" last={last}"),
         Message::Heartbeat { commit, round } => format!(" commit={commit} round={round}"),
-        Message::HeartbeatAck { round, has_room } => {
-            format!(" round={round}{}", flag("no_space", !has_room))
+        Message::HeartbeatAck { round, has_space } => {
+            format!(" round={round}{}", flag("no_space", !has_space))
         }
         Message::CommitUpdate { commit } => format!(" commit={commit}"),
-        Message::Alive { has_room } => flag("no_space", !has_room),
+        Message::Alive { has_space } => flag("no_space", !has_space),
         Message::Propose { id, .. } | Message::ReadIndex { id } => format!(" id={id}"),
         Message::ChangeMembers { id, change, .. } => {
             format!(" id={id} {}", membership_change(*change))

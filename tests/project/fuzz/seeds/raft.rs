@@ -86,7 +86,7 @@ fn messages() -> Vec<(&'static str, Message)> {
         ("vote", Message::VoteRequest { pre: false, last, transfer: true }),
         ("voted", Message::VoteResponse { pre: false, granted: true }),
         ("heartbeat", Message::Heartbeat { commit: Index(1), round: 1 }),
-        ("heartbeat_ack", Message::HeartbeatAck { round: 1, has_room: true }),
+        ("heartbeat_ack", Message::HeartbeatAck { round: 1, has_space: true }),
         ("propose", Message::Propose { id, data }),
         ("change", Message::ChangeMembers { id, change, info: Bytes::new() }),
         ("read", Message::ReadIndex { id }),

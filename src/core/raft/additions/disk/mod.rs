@@ -6,7 +6,7 @@
 //! ```text
 //!   member                                    leader
 //!      DiskFull, after each heartbeat  ---->  *pauses* it: sends heartbeats, but no entries
-//!      HeartbeatAck with `has_room`    ---->  sends it what it lacks
+//!      HeartbeatAck with `has_space`   ---->  sends it what it lacks
 //! ```
 //!
 //! A paused member keeps the space that it has reserved for deletes and compactions. `leader` says
