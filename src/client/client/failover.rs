@@ -144,7 +144,8 @@ impl Client {
         Client { requires_leader: true, ..Client::new(self.options().clone()) }
     }
 
-    /// Like `failing_without_leader`, but shares this client's connections and its choice of endpoint.
+    /// Like `failing_without_leader`, but shares this client's connections and its choice of
+    /// endpoint.
     pub(super) fn requiring_leader(&self) -> Client {
         Client { requires_leader: true, ..self.clone() }
     }
@@ -190,8 +191,8 @@ impl Client {
         self.state().failovers
     }
 
-    /// Fails over to the next endpoint. `failovers` is the value that `failover_count` returned before the
-    /// failed call.
+    /// Fails over to the next endpoint. `failovers` is the value that `failover_count` returned
+    /// before the failed call.
     ///
     /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two
     /// endpoints, a second failover would return to the failed endpoint.
@@ -337,9 +338,9 @@ impl Client {
         self.fetch_text(method, path, self.options.command_timeout, RetryPolicy::Never).await
     }
 
-    /// Like `request_text`, but fails over after errors such as a missing leader. `timeout` is the timeout
-    /// per endpoint. A GET is retried after any transient error. Other methods are retried only if
-    /// the server rejected the request as unavailable.
+    /// Like `request_text`, but fails over after errors such as a missing leader. `timeout` is the
+    /// timeout per endpoint. A GET is retried after any transient error. Other methods are retried
+    /// only if the server rejected the request as unavailable.
     #[doc(hidden)]
     pub async fn request_text_with_failover(
         &self,

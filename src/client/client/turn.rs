@@ -18,8 +18,8 @@
 //! 3. `wait` returns when the lock is acquired.
 //! 4. `end` releases the lock.
 //!
-//! `Client::failover_count` counts failovers. Passing its earlier value to `fail_over` keeps concurrent
-//! calls from failing over twice.
+//! `Client::failover_count` counts failovers. Passing its earlier value to `fail_over` keeps
+//! concurrent calls from failing over twice.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -173,8 +173,8 @@ async fn is_readable(route: &Route, revision: i64) -> MirrorResult<bool> {
 async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
     let Route { source, target, range, prefix } = route;
 
-    // A hanging member looks like an idle watch. `failover_count` counts the client's failovers, so it grows
-    // if this read has to go to another member.
+    // A hanging member looks like an idle watch. `failover_count` counts the client's failovers, so
+    // it grows if this read has to go to another member.
     let failovers = source.client.failover_count();
     source.header(range).await?;
     if source.client.failover_count() != failovers {

@@ -353,7 +353,8 @@ impl Node {
 
 // Relaying.
 impl Node {
-    /// A member with any problem is neither a source nor a subscriber. It deals only with the leader.
+    /// A member with any problem is neither a source nor a subscriber. It deals only with the
+    /// leader.
     pub(super) fn is_fit_to_relay(&self) -> bool {
         let follows = self.state.leader.is_some_and(|leader| leader != self.id());
         follows && self.rollback.is_trusted() && self.disk.is_healthy() && !self.state.catching_up

@@ -57,8 +57,8 @@ impl Node {
     }
 
     /// The only voter sends only committed entries, so that a learner stores each entry together
-    /// with the fact that it is committed. Otherwise, after a power cut on both boards, a write that
-    /// the voter's disk has lost would look like an unfinished write, and be overwritten.
+    /// with the fact that it is committed. Otherwise, after a power cut on both boards, a write
+    /// that the voter's disk has lost would look like an unfinished write, and be overwritten.
     fn last_to_send(&self) -> Index {
         if self.state.is_sole_voter() && !self.state.options.bugs.has(Bug::SoleVoterSendsEarly) {
             self.commit()

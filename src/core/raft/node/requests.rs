@@ -2,11 +2,11 @@
 //! forwards them to the leader. A rejection is *certain* if the request has not taken effect and
 //! never will.
 //!
-//! A linearizable read writes nothing to the log. Its *read index* is at least the commit index when
-//! the read arrives. The leader returns it once a quorum has answered a round of heartbeats that
-//! *started* after the read arrived. This proves that no other leader had committed more by then.
-//! A new leader may not know the full commit index until its own first entry is committed, so reads
-//! also wait for that.
+//! A linearizable read writes nothing to the log. Its *read index* is at least the commit index
+//! when the read arrives. The leader returns it once a quorum has answered a round of heartbeats
+//! that *started* after the read arrived. This proves that no other leader had committed more by
+//! then. A new leader may not know the full commit index until its own first entry is committed, so
+//! reads also wait for that.
 
 use solder_base::types::{Bug, Bytes, Index, MembershipChange, NodeId, Payload, ProposalId, Term};
 

@@ -18,9 +18,9 @@
 //! - `survey` passes all records through a `Coverage`, and calls `holes` if it meets damage.
 //! - The last `impl` block of `log` runs a `Replacement` or a `WalCheck`.
 //!
-//! At startup, a board can tell a flipped bit in its last batch from a torn write. It cannot tell if
-//! whole sectors of its last batches are lost or stale, or if its newest segment was deleted. In a
-//! cluster, the other members can. A single board starts from an older state.
+//! At startup, a board can tell a flipped bit in its last batch from a torn write. It cannot tell
+//! if whole sectors of its last batches are lost or stale, or if its newest segment was deleted. In
+//! a cluster, the other members can. A single board starts from an older state.
 
 mod broken_batch;
 mod check;

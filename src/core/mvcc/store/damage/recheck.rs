@@ -11,7 +11,8 @@
 //! | fails otherwise | It stays unchanged |
 //!
 //! The proof has two parts. The digests of one commit vouch for its leases, members and users, and
-//! for its records or its index. The WAL has every entry from that commit to the last applied entry.
+//! for its records or its index. The WAL has every entry from that commit to the last applied
+//! entry.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Brings back a member whose store has reached its maximum size.
 //!
 //! Such a member reports a full disk, so the leader pauses it. But no operator can free space for
-//! it, and the deletes that would do so come after entries that it cannot store. So it waits until the
-//! leader's store is small enough, and then asks for a *fresh copy*, which replaces all its records.
+//! it, and the deletes that would do so come after entries that it cannot store. So it waits until
+//! the leader's store is small enough, and then asks for a *fresh copy*, which replaces all its
+//! records.
 //!
 //! ```text
 //!   member                                            leader

@@ -1,15 +1,15 @@
 //! What the leader does about full and hung disks.
 //!
 //! While a quorum of the voters has free space, the cluster continues without the others, as if
-//! they were offline. If not, the leader sends entries to all voters. It then lists the full ones in
-//! `needed_despite_full`, and the caller makes the cluster reject puts.
+//! they were offline. If not, the leader sends entries to all voters. It then lists the full ones
+//! in `needed_despite_full`, and the caller makes the cluster reject puts.
 //!
 //! The leader keeps its log for a paused voter, up to `lag_bytes_max`. A voter that is further
 //! behind needs a copy of the store, for which it may have no space. If the quorum depends on such
 //! a voter, the leader rejects all proposals instead of letting them time out.
 //!
-//! A leader transfers leadership when its disk is nearly full, or when it has rejected proposals for
-//! an election timeout, so that one disk does not stop all writes. There are two conditions:
+//! A leader transfers leadership when its disk is nearly full, or when it has rejected proposals
+//! for an election timeout, so that one disk does not stop all writes. There are two conditions:
 //! - The target has reported free space for an election timeout. Otherwise two boards that are
 //!   occasionally short of space would pass leadership back and forth.
 //! - There is a quorum without this board, since its disk may be unable to store even a vote.

@@ -4,9 +4,9 @@
 //! term 5, the term would have two leaders, which could write different entries under the same IDs.
 //!
 //! Normally A reminds B of the vote in its handshake. If A has restarted too, it no longer knows
-//! who voted for it, but its disk still shows that it campaigned in term 5. So every handshake names
-//! the sender's `last_candidacy`. A restarted member *uses up* the highest of those terms, by voting
-//! for itself without campaigning. At worst, an election needs one more term.
+//! who voted for it, but its disk still shows that it campaigned in term 5. So every handshake
+//! names the sender's `last_candidacy`. A restarted member *uses up* the highest of those terms, by
+//! voting for itself without campaigning. At worst, an election needs one more term.
 
 use solder_base::types::Term;
 

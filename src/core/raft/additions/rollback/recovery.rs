@@ -121,8 +121,8 @@ impl Recovery {
         true
     }
 
-    /// Step 2. A leader that overestimates this member's log sends no entries. So the member reports
-    /// the rollback, unless an Append has arrived since the last heartbeat.
+    /// Step 2. A leader that overestimates this member's log sends no entries. So the member
+    /// reports the rollback, unless an Append has arrived since the last heartbeat.
     pub(super) fn report(&mut self, state: &State) -> Option<Message> {
         if std::mem::take(&mut self.has_new_append) {
             return None;

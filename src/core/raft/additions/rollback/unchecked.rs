@@ -61,8 +61,9 @@ impl Unchecked {
                 }
                 Admission::Ignore
             }
-            // The leader must not step down for lack of a quorum. Unlike an acknowledgement, `Alive`
-            // confirms no reads. It repeats the leader's term, which this member does not adopt yet.
+            // The leader must not step down for lack of a quorum. Unlike an acknowledgement,
+            // `Alive` confirms no reads. It repeats the leader's term, which this member does not
+            // adopt yet.
             Message::Heartbeat { .. } if term >= state.term() => {
                 let alive = state.envelope(from, Message::Alive { has_space: false });
                 Admission::Reply(Envelope { term, ..alive })

@@ -9,8 +9,8 @@
 //!   verifies that L keeps up          <-----   Position { number: 4, is_fed: true, commit }
 //! ```
 //!
-//! If a report is missing or bad, the leader feeds L itself again (see `recall`). `planning` chooses
-//! the sources.
+//! If a report is missing or bad, the leader feeds L itself again (see `recall`). `planning`
+//! chooses the sources.
 
 mod learner;
 mod planning;
@@ -128,7 +128,8 @@ impl RelayTree {
         }
     }
 
-    /// Repeats the assignments that are due for a check, so that the learners report their positions.
+    /// Repeats the assignments that are due for a check, so that the learners report their
+    /// positions.
     fn request_positions(&mut self, context: &mut Context<'_>) {
         let check_ticks = u64::from(context.state.options.relay_check_ticks);
         let is_due = |learner: &Learner| {
