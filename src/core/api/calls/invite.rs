@@ -17,7 +17,7 @@ impl UnaryHandler for rpc::InviteRequest {
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
 
-        let role = if self.replica { JoinRole::Replica } else { JoinRole::Auto };
+        let role = if self.replica { JoinRole::PermanentLearner } else { JoinRole::Auto };
         let options = InvitationOptions { ttl_s: self.ttl, uses: self.uses, role };
         let invited = api.member.joining().invite(options).await?;
 
@@ -69,7 +69,7 @@ pub(crate) async fn revoke_all(api: &Api, reason: &str) -> ApiResult<Vec<String>
 fn to_status(invitation: InvitationInfo) -> rpc::InviteStatus {
     rpc::InviteStatus {
         id: invitation.id,
-        replica: invitation.role == JoinRole::Replica,
+        replica: invitation.role == JoinRole::PermanentLearner,
         uses: invitation.uses,
         used: invitation.used,
         ttl: invitation.remaining_s.unwrap_or(-1),

@@ -29,7 +29,7 @@ impl<'a> Planner<'a> {
     /// Returns whether the member is a learner that is eligible for promotion.
     pub(super) fn is_eligible(&self, member: &MemberState) -> bool {
         let is_stable = member.stable_for.is_some_and(|time| time >= self.settings.stabilization);
-        !member.is_voter && !member.is_replica && is_stable
+        !member.is_voter && !member.is_permanent_learner && is_stable
     }
 
     pub(super) fn eligible_learners(&self) -> impl Iterator<Item = &'a MemberState> {

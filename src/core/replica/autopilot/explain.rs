@@ -185,7 +185,7 @@ fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
 
 /// Explains why a reachable learner is not a voter.
 fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
-    if member.is_replica {
+    if member.is_permanent_learner {
         return "a replica, which holds the data and never votes".to_owned();
     }
     if !member.is_caught_up {

@@ -69,7 +69,7 @@ pub struct Observation {
     pub id: NodeId,
     pub is_voter: bool,
     /// The member holds data only and never votes.
-    pub is_replica: bool,
+    pub is_permanent_learner: bool,
     /// Identifies the member's hardware. Empty if unknown.
     pub hardware_id: Bytes,
     /// The member is connected, or answers. The leader always reaches itself.
@@ -126,7 +126,7 @@ pub struct Advice {
 struct MemberState {
     id: NodeId,
     is_voter: bool,
-    is_replica: bool,
+    is_permanent_learner: bool,
     is_caught_up: bool,
     has_ca_key: bool,
     is_tested: bool,

@@ -100,7 +100,7 @@ impl Planner<'_> {
             return promote_first(&self.next_voters());
         }
 
-        let is_pair = voters == 2 && self.learners().all(|learner| learner.is_replica);
+        let is_pair = voters == 2 && self.learners().all(|learner| learner.is_permanent_learner);
         let is_due = self.even_for >= self.settings.replace_after
             || (is_pair && self.even_for >= TWO_VOTERS_WAIT)
             || self.dead_voters().next().is_some();

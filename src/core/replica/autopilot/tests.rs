@@ -5,7 +5,7 @@
 //!
 //! - `-3` is unreachable.
 //! - `3~` is catching up.
-//! - `3r` is a replica, which never votes.
+//! - `3r` is a permanent learner, which never votes.
 //! - `3k` has no CA key.
 //! - `3=b` has the hardware ID `b`.
 //!
@@ -56,7 +56,7 @@ fn parse_member(word: &str, is_voter: bool) -> Observation {
     Observation {
         id: NodeId(digits.parse().expect("a number")),
         is_voter,
-        is_replica: word.ends_with('r'),
+        is_permanent_learner: word.ends_with('r'),
         hardware_id: Bytes::from(hardware_id),
         is_reachable,
         is_caught_up: is_reachable && !word.ends_with('~'),
@@ -552,7 +552,7 @@ fn random_members(source: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Observ
     for id in 1..=count {
         let is_voter = id == 1 || source.ratio(1, 2)?;
         let mut member = parse_member(&id.to_string(), is_voter);
-        member.is_replica = !is_voter && source.ratio(1, 8)?;
+        member.is_permanent_learner = !is_voter && source.ratio(1, 8)?;
         if source.ratio(1, 4)? {
             member.hardware_id = Bytes::from(["a", "b"][source.choose_index(2)?]);
         }
@@ -576,7 +576,10 @@ fn checked_step(cluster: &mut TestCluster) -> Option<MembershipStep> {
         before.iter().find(|member| member.id == step.change().node()).expect("of a member");
     match step {
         MembershipStep::Promote(_) => {
-            assert!(member.is_reachable && member.is_caught_up && !member.is_replica, "{member:?}")
+            assert!(
+                member.is_reachable && member.is_caught_up && !member.is_permanent_learner,
+                "{member:?}"
+            )
         }
         MembershipStep::Demote(id) => assert_ne!(id, LEADER, "the leader itself"),
         MembershipStep::Remove(_) => assert!(!member.is_reachable, "{member:?}"),
@@ -617,7 +620,7 @@ fn assert_voters_are_optimal(cluster: &TestCluster) {
 
     let eligible = members
         .iter()
-        .filter(|member| !member.is_voter && !member.is_replica && member.is_caught_up)
+        .filter(|member| !member.is_voter && !member.is_permanent_learner && member.is_caught_up)
         .count();
     let has_dead_voter = members.iter().any(|member| member.is_voter && !member.is_reachable);
     if has_dead_voter {

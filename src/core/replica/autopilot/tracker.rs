@@ -145,7 +145,7 @@ impl Autopilot {
         MemberState {
             id: observed.id,
             is_voter: observed.is_voter,
-            is_replica: observed.is_replica,
+            is_permanent_learner: observed.is_permanent_learner,
             is_caught_up: observed.is_caught_up,
             has_ca_key: observed.has_ca_key,
             is_tested: observed.is_tested,

@@ -223,8 +223,7 @@ impl EngineState {
         Observation {
             id,
             is_voter: self.is_voter(id),
-            // Here, a replica is a member that holds the data but must never vote.
-            is_replica: row.is_some_and(|row| row.is_permanent_learner),
+            is_permanent_learner: row.is_some_and(|row| row.is_permanent_learner),
             hardware_id: row.map(|row| row.board.clone()).unwrap_or_default(),
             is_reachable,
             is_caught_up: is_caught_up && !self.is_too_small_to_vote(id),

@@ -179,7 +179,7 @@ impl Joining {
             peer_urls: request.peer_urls.clone(),
             key,
             board: request.board.clone(),
-            is_permanent_learner: role == JoinRole::Replica,
+            is_permanent_learner: role == JoinRole::PermanentLearner,
             since_s: membership.role_timestamp(),
             ..MemberRow::default()
         };

@@ -53,7 +53,8 @@ pub enum JoinRole {
     #[default]
     Auto,
     /// Holds the data and never votes.
-    Replica,
+    #[serde(rename = "replica")]
+    PermanentLearner,
 }
 
 /// A token as it is stored.
@@ -406,8 +407,11 @@ mod tests {
     fn concurrent_uses_are_counted() {
         with_member(|member, executor| async move {
             let joining = member.joining();
-            let token =
-                JoinToken { role: JoinRole::Replica, uses: 2, ..JoinToken::from_secret([0; 16]) };
+            let token = JoinToken {
+                role: JoinRole::PermanentLearner,
+                uses: 2,
+                ..JoinToken::from_secret([0; 16])
+            };
             joining.store_token("t", &token, LeaseId::NONE).await.expect("the write succeeds");
 
             let mut attempts = Vec::new();
@@ -432,7 +436,7 @@ mod tests {
             let first = admitted[0];
             let key = first.0.to_string();
             let again = joining.use_token("t", &key, NodeId(99)).await;
-            assert_eq!(again.ok(), Some((JoinRole::Replica, first)));
+            assert_eq!(again.ok(), Some((JoinRole::PermanentLearner, first)));
             assert_eq!(use_count(joining, "t").await, 2);
 
             // A rejected board gives its use back, once, and only its own.
@@ -442,7 +446,7 @@ mod tests {
             assert_eq!(use_count(joining, "t").await, 1);
 
             let other = joining.use_token("t", "other", NodeId(50)).await;
-            assert_eq!(other.ok(), Some((JoinRole::Replica, NodeId(50))));
+            assert_eq!(other.ok(), Some((JoinRole::PermanentLearner, NodeId(50))));
 
             let unknown_token = joining.use_token("u", "1", NodeId(1)).await;
             let is_unknown =

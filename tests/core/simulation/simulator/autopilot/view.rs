@@ -85,7 +85,7 @@ fn unreachable_member(id: NodeId) -> Observation {
         // The simulator does not model these conditions for becoming a voter, so every member meets
         // them: it is not configured as a data-only replica, shares no hardware with another
         // member, has the CA key, and has tested its connections.
-        is_replica: false,
+        is_permanent_learner: false,
         hardware_id: Bytes::new(),
         has_ca_key: true,
         is_tested: true,
