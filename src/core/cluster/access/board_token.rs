@@ -82,7 +82,7 @@ impl Access {
             .with_https_key(&self.certificates.https_key());
 
         let put_token = put(token_key(&credential.name), record.encode(), LeaseId::NONE);
-        self.engine.internal_write(vec![put_token]).await
+        self.engine.internal_keys().write(vec![put_token]).await
     }
 
     /// Returns `None` if this board has no key.

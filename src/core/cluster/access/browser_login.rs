@@ -81,7 +81,7 @@ impl Access {
     pub(super) async fn wait_for_code(&self, token_name: &str) {
         let name = code_name(token_name);
         let is_cached = || self.cache.borrow().tokens().contains_key(&name);
-        self.engine.wait_with_timeout(self.engine.call_timeouts().quorum, is_cached).await;
+        self.engine.wait_with_timeout(self.engine.timing().calls().quorum, is_cached).await;
     }
 
     /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
@@ -104,7 +104,7 @@ impl Access {
 
         let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
         self.engine
-            .wait_with_timeout(self.engine.call_timeouts().quorum, || {
+            .wait_with_timeout(self.engine.timing().calls().quorum, || {
                 self.rights(&credential).is_some()
             })
             .await;
@@ -125,7 +125,8 @@ impl Access {
 
         let browser_record = self.secret_record(secret, &token.access.rights).encode();
         let put_secret = put(browser_key(&code.name), browser_record, token.lease);
-        self.engine.internal_txn(vec![is_unused], vec![delete_key(&code_key), put_secret]).await
+        let ops = vec![delete_key(&code_key), put_secret];
+        self.engine.internal_keys().txn(vec![is_unused], ops).await
     }
 
     /// Returns the access token that `code` belongs to, or `None` if the code is wrong.

@@ -156,11 +156,11 @@ impl Access {
             .expiring_tokens()
             .iter()
             .any(|(_, token)| token.is_expired() || token.needs_date());
-        if !has_work || !self.engine.has_leader() {
+        if !has_work || !self.engine.view().has_leader() {
             return Ok(());
         }
 
-        if !self.engine.is_leader() {
+        if !self.engine.view().is_leader() {
             Timer::after(Duration::from_millis(fastrand::u64(FOLLOWER_DELAY_MS))).await;
         }
 
@@ -186,7 +186,8 @@ impl Access {
         let unchanged = compare(&token_key(name), CompareValue::Value(token.stored));
         let code_lease = self.code_lease(name);
 
-        let is_deleted = self.engine.internal_txn(vec![unchanged], delete_token_ops(name)).await?;
+        let is_deleted =
+            self.engine.internal_keys().txn(vec![unchanged], delete_token_ops(name)).await?;
         if is_deleted {
             self.discard_lease(token.lease).await;
             self.discard_lease(code_lease).await;
@@ -201,7 +202,7 @@ impl Access {
         let remaining_s = match token.record.exact_deadline() {
             Some(deadline) => deadline.saturating_sub(clock::uptime()).as_secs(),
             None => {
-                let lease_s = self.engine.lease_remaining_s(token.lease).await?;
+                let lease_s = self.engine.leases().remaining_s(token.lease).await?;
                 token_remaining_s(&token, lease_s).try_into().unwrap_or(0)
             }
         };
@@ -215,7 +216,7 @@ impl Access {
         let key = token_key(name);
         let unchanged = compare(&key, CompareValue::Value(token.stored));
         let put_token = put(key, record.encode(), token.lease);
-        self.engine.internal_txn(vec![unchanged], vec![put_token]).await?;
+        self.engine.internal_keys().txn(vec![unchanged], vec![put_token]).await?;
         Ok(())
     }
 }

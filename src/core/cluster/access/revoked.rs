@@ -56,7 +56,7 @@ impl Access {
         let expected = stored.map_or(CompareValue::Create(Revision(0)), CompareValue::Value);
         let is_unchanged = compare(&key, expected);
         let put_names = put(key, newest.into_bytes().into(), LeaseId::NONE);
-        self.engine.internal_txn(vec![is_unchanged], vec![put_names]).await
+        self.engine.internal_keys().txn(vec![is_unchanged], vec![put_names]).await
     }
 }
 

@@ -79,7 +79,7 @@ impl Access {
             return Err(AccessError::TooManyTokens);
         }
 
-        let (lease, ttl_s) = self.engine.grant_internal_lease(ttl_s).await?;
+        let (lease, ttl_s) = self.engine.leases().grant_internal(ttl_s).await?;
         let secret = Secret::new(random_secret());
         let token = AccessToken { hash: secret.hash(), rights };
         let record = TokenRecord::new(&token, self.engine.identity().cluster).with_ttl(ttl_s);
@@ -127,7 +127,7 @@ impl Access {
         lease: LeaseId,
     ) -> Result<Credential, AccessError> {
         let old_code_lease = self.code_lease(name);
-        let (code_lease, _) = self.engine.grant_internal_lease(CODE_TTL_S).await?;
+        let (code_lease, _) = self.engine.leases().grant_internal(CODE_TTL_S).await?;
         let (code, put_code) = self.new_code(name, rights, code_lease);
 
         // A create revision of 0 means that the key does not exist, so the transaction fails if the
@@ -141,7 +141,7 @@ impl Access {
             delete_key(&browser_key(name)),
         ];
 
-        let is_stored = self.engine.internal_txn(vec![is_absent], changes).await?;
+        let is_stored = self.engine.internal_keys().txn(vec![is_absent], changes).await?;
         if !is_stored {
             self.discard_lease(code_lease).await;
             self.discard_lease(lease).await;
@@ -159,7 +159,7 @@ impl Access {
         // A board publishes its URL before it has a certificate, and the client connects to this
         // board first.
         let is_ready = || self.has_https_certificate() && self.all_serve_https();
-        within(self.engine.call_timeouts().quorum, self.wait_on_tokens_and_key(is_ready)).await;
+        within(self.engine.timing().calls().quorum, self.wait_on_tokens_and_key(is_ready)).await;
     }
 
     fn has_https_certificate(&self) -> bool {
@@ -185,8 +185,8 @@ impl Access {
     /// `--initial-cluster` cannot: its members authenticate each other in another way, or not at
     /// all.
     fn check_ca(&self) -> Result<(), AccessError> {
-        let can_create =
-            self.engine.is_alone() && self.engine.options().membership.peer_network.is_some();
+        let can_create = self.engine.view().is_alone()
+            && self.engine.options().membership.peer_network.is_some();
         if self.certificates.has_ca() || can_create { Ok(()) } else { Err(AccessError::NoCa) }
     }
 
@@ -196,7 +196,7 @@ impl Access {
         let tokens = self.cache.borrow().tokens().clone();
 
         let leases: Vec<LeaseId> = tokens.values().map(|token| token.lease).collect();
-        let times = self.engine.leases_remaining_s(&leases).await?;
+        let times = self.engine.leases().all_remaining_s(&leases).await?;
 
         let mut infos = Vec::new();
         for ((name, token), lease_s) in tokens.into_iter().zip(times) {
@@ -251,7 +251,7 @@ impl Access {
             log::debug!("cannot record that the access token {name} is revoked: {error}");
         }
 
-        self.engine.internal_write(delete_token_ops(name)).await?;
+        self.engine.internal_keys().write(delete_token_ops(name)).await?;
         self.discard_lease(token.lease).await;
         self.discard_lease(code_lease).await;
 
@@ -270,14 +270,14 @@ impl Access {
     /// Replicates the remaining time of the tokens' leases before the leader stops. The next leader
     /// resumes counting from this checkpoint, even if it does not know the date.
     pub(crate) async fn checkpoint_token_leases(&self) {
-        if !self.engine.is_leader() {
+        if !self.engine.view().is_leader() {
             return;
         }
 
         let mut leases = Vec::new();
         for token in self.cache.borrow().tokens().values() {
             if !token.lease.is_none()
-                && let Some((ttl, _)) = self.engine.local_time_to_live(token.lease)
+                && let Some((ttl, _)) = self.engine.leases().local_time_to_live(token.lease)
             {
                 let remaining_s = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX).max(1);
                 leases.push(LeaseRemaining { id: token.lease, remaining_s });
@@ -286,7 +286,7 @@ impl Access {
 
         if !leases.is_empty() {
             let record = Command::LeaseCheckpoint { leases, only_in: None };
-            within(self.engine.call_timeouts().details, self.engine.propose(&record)).await;
+            within(self.engine.timing().calls().details, self.engine.propose(&record)).await;
         }
     }
 

@@ -50,7 +50,8 @@ impl Access {
             return None;
         }
 
-        let reply = self.engine.call_peer(issuer_id, PeerRequest::Login(token.to_owned())).await?;
+        let reply =
+            self.engine.peer_calls().call(issuer_id, PeerRequest::Login(token.to_owned())).await?;
         let PeerResponse::Login(Some((user, auth_revision))) = reply else { return None };
 
         let login = Login { user, auth_revision };

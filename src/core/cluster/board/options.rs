@@ -132,7 +132,7 @@ impl Default for MembershipOptions {
 }
 
 /// The timeouts of Raft and of requests.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct TimingOptions {
     /// The heartbeat interval, which is also the length of a tick.
     pub heartbeat: Duration,
@@ -143,13 +143,32 @@ pub struct TimingOptions {
     /// How long a request waits for its response. As in etcd, it is five seconds plus two election
     /// timeouts.
     pub request_timeout: Duration,
-    /// Slower requests are logged, with what they waited for.
+    /// Slower requests are logged.
     pub slow_request: Duration,
 }
 
 impl TimingOptions {
     pub fn calls(&self) -> CallTimeouts {
         CallTimeouts::new(self.election)
+    }
+
+    /// Replaces the heartbeat interval, the election timeout, and the request timeout that follows
+    /// from it.
+    pub(crate) fn with_timeouts(self, heartbeat: Duration, election: Duration) -> TimingOptions {
+        let request_timeout = REQUEST_TIMEOUT + 2 * election;
+        TimingOptions { heartbeat, election, request_timeout, ..self }
+    }
+
+    /// Heartbeat interval and election timeout.
+    pub(crate) fn timeouts_ms(&self) -> (u32, u32) {
+        let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1);
+        (ms(self.heartbeat), ms(self.election))
+    }
+
+    /// Converts a duration to ticks, rounding up to at least one.
+    pub(crate) fn ticks(&self, time: Duration) -> u32 {
+        let ticks = time.as_nanos().div_ceil(self.heartbeat.as_nanos().max(1));
+        u32::try_from(ticks).unwrap_or(u32::MAX).max(1)
     }
 }
 
@@ -327,26 +346,6 @@ impl Options {
             member,
             bugs: self.bugs,
         }
-    }
-
-    /// Heartbeat interval and election timeout.
-    pub(crate) fn timeouts_ms(&self) -> (u32, u32) {
-        let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1);
-        (ms(self.timing.heartbeat), ms(self.timing.election))
-    }
-
-    /// Sets the heartbeat interval, the election timeout, and the request timeout that follows from
-    /// it.
-    pub(crate) fn set_timeouts(&mut self, heartbeat: Duration, election: Duration) {
-        self.timing.heartbeat = heartbeat;
-        self.timing.election = election;
-        self.timing.request_timeout = REQUEST_TIMEOUT + 2 * election;
-    }
-
-    /// Converts a duration to ticks, rounding up to at least one.
-    pub(crate) fn ticks(&self, time: Duration) -> u32 {
-        let ticks = time.as_nanos().div_ceil(self.timing.heartbeat.as_nanos().max(1));
-        u32::try_from(ticks).unwrap_or(u32::MAX).max(1)
     }
 }
 

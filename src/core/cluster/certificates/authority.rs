@@ -26,7 +26,7 @@ impl Certificates {
         key_guard: MutexGuardArc<()>,
         listeners: Vec<PeerListener>,
     ) -> Result<(), CertificateError> {
-        let dir = self.engine.tls_dir();
+        let dir = self.engine.dir.tls_dir();
         let hardware = self.engine.options().hardware.clone();
         let on_keys_created = self.engine.options().membership.on_keys_created;
 
@@ -40,8 +40,9 @@ impl Certificates {
         });
         let (tls, _key_guard) = created.await?;
 
-        let peer_tls = Tls::Board(self.engine.tls_dir());
-        let listening = self.engine.with_peers(|peers| peers.listen(listeners, Some(peer_tls)))?;
+        let peer_tls = Tls::Board(self.engine.dir.tls_dir());
+        let listening =
+            self.engine.connections.with_peers(|peers| peers.listen(listeners, Some(peer_tls)))?;
         listening?;
         self.set_board_tls(tls);
         Ok(())
@@ -80,7 +81,8 @@ impl Certificates {
                 self.probe_signer().await
             }
         };
-        within(self.engine.request_timeout(), request).await.ok_or(CertificateError::Timeout)?
+        let timeout = self.engine.timing().request_timeout;
+        within(timeout, request).await.ok_or(CertificateError::Timeout)?
     }
 
     /// Checks that a voter can sign, by requesting a certificate and discarding it. Learners do
@@ -89,7 +91,7 @@ impl Certificates {
         let key = self.board_tls.borrow().as_ref().map(TlsIdentity::public_key);
         let key = key.ok_or(CertificateError::NoKeys)?;
 
-        let request = self.engine.with_peers(|peers| peers.request_certificate(key))?;
+        let request = self.engine.connections.with_peers(|peers| peers.request_certificate(key))?;
         request.await?;
         Ok(())
     }

@@ -57,10 +57,12 @@ impl Certificates {
     /// Background task on the leader that tells learners to fetch the key before they are promoted.
     pub(super) async fn distribute_to_learners(&self) {
         loop {
-            let id = self.engine.find_on_ticks(|| self.engine.learner_awaiting_key()).await;
-            let reply = self.engine.call_peer(id, PeerRequest::CaKey).await;
+            let engine = &self.engine;
+            let next = || engine.policies().autopilot.awaiting_key(&engine.view()).first().copied();
+            let id = engine.find_on_ticks(next).await;
+            let reply = self.engine.peer_calls().call(id, PeerRequest::CaKey).await;
             let has_key = matches!(reply, Some(PeerResponse::CaKey(true)));
-            self.engine.record_key_result(id, has_key);
+            self.engine.policies_mut().autopilot.record_key_result(id, has_key);
 
             let delay = if has_key { SUCCESS_DELAY } else { RETRY_DELAY };
             Timer::after(delay).await;
@@ -73,7 +75,7 @@ impl Certificates {
     /// Never completes if this member is a voter already, so that the caller waits for its full
     /// `CHECK_INTERVAL`.
     async fn wait_until_voter(&self) {
-        let is_voter = || self.engine.is_voter(self.engine.id());
+        let is_voter = || self.engine.view().is_voter(self.engine.id());
         if is_voter() {
             future::pending::<()>().await;
         }
@@ -88,7 +90,7 @@ impl Certificates {
 
     /// Returns whether this member is a voter that has not received the key yet.
     pub(super) fn is_voter_without_ca_key(&self) -> bool {
-        self.can_receive_ca_key() && self.engine.is_voter(self.engine.id())
+        self.can_receive_ca_key() && self.engine.view().is_voter(self.engine.id())
     }
 
     /// Tries to fetch the key, and logs a failure as often as `warnings` allows.
@@ -115,7 +117,7 @@ impl Certificates {
 
     /// Fetches the key from the member `from`, or from any voter if it is `None`.
     pub(super) async fn fetch_ca_key(&self, from: Option<NodeId>) -> Result<(), CertificateError> {
-        let request = self.engine.with_peers(|peers| peers.request_ca_key(from))?;
+        let request = self.engine.connections.with_peers(|peers| peers.request_ca_key(from))?;
         let (ca_key, https_ca_key) = request.await?;
 
         let save = move |tls: &mut TlsIdentity| {

@@ -83,7 +83,7 @@ impl Certificates {
     async fn write_row(&self, row: &HttpsCaRow, mut ops: Vec<TxnOp>) -> Result<(), Error> {
         let value = serde_json::to_vec(row).expect("a row of strings serializes");
         ops.push(put(format!("{ACCESS_PREFIX}{CA_ROW}"), value.into(), LeaseId::NONE));
-        self.engine.internal_write(ops).await
+        self.engine.internal_keys().write(ops).await
     }
 
     /// Returns this member's next step, or `None` if it has nothing to do.
@@ -110,7 +110,7 @@ impl Certificates {
 
         // The store names no HTTPS CA. If the leader has one on its disk, it came from a backup,
         // and the other members need it too.
-        if !self.engine.is_leader() {
+        if !self.engine.view().is_leader() {
             return None;
         }
         tls.https_ca().map(CaRotationStep::Publish)
@@ -122,7 +122,7 @@ impl Certificates {
             return Some(CaRotationStep::Agree(state.row.wanted.clone()));
         }
 
-        let can_create = self.engine.is_leader() && tls.ca_fingerprint().is_some();
+        let can_create = self.engine.view().is_leader() && tls.ca_fingerprint().is_some();
         if !can_create {
             return None;
         }
@@ -147,7 +147,7 @@ impl Certificates {
             CaRotationStep::Agree(request_id) => {
                 let key = format!("{ACCESS_PREFIX}{CA_ROW}.{}", self.engine.id());
                 let row = put(key, request_id.into_bytes().into(), LeaseId::NONE);
-                self.engine.internal_write(vec![row]).await?;
+                self.engine.internal_keys().write(vec![row]).await?;
             }
             CaRotationStep::Create => {
                 let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;

@@ -109,7 +109,7 @@ impl Certificates {
         }
 
         let load = || {
-            let dir = self.engine.tls_dir();
+            let dir = self.engine.dir.tls_dir();
             let names = names.to_vec();
             unblock(move || StoredKeys::load(&dir, &names, now_s))
         };
@@ -148,7 +148,8 @@ impl Certificates {
             return Ok(unblock(move || signer.issue_https_certificate(&request)).await?);
         }
 
-        let response = self.engine.with_peers(|peers| peers.request_https_certificate(request))?;
+        let response =
+            self.engine.connections.with_peers(|peers| peers.request_https_certificate(request))?;
         Ok(response.await?)
     }
 
@@ -190,7 +191,8 @@ impl Certificates {
         let mut addresses = addresses();
         move_to_front(&mut addresses, |address| preferred.contains(address));
 
-        let names = https_names::by_usefulness(&host_name(), &self.engine.name(), &addresses);
+        let names =
+            https_names::by_usefulness(&host_name(), &self.engine.view().name(), &addresses);
 
         // Without the CA key, the request has to travel to a voter, in a message of limited size.
         if self.has_ca_key() { names } else { https_names::fit_into_frame(names) }

@@ -81,7 +81,7 @@ impl Certificates {
         self.engine.read_barrier().await?;
 
         // The guard moves to each thread, so the keys stay locked if this future is dropped.
-        let dir = self.engine.tls_dir();
+        let dir = self.engine.dir.tls_dir();
         let started = unblock(move || {
             let (current, next) = TlsIdentity::begin_renewal(&dir)?;
             Ok::<_, CertificateError>((current, next, key_guard))
@@ -172,11 +172,12 @@ impl Certificates {
     }
 
     async fn write_renewal_row(&self, member: NodeId, value: Bytes) -> Result<(), Error> {
-        self.engine.internal_write(vec![put(renewal_key(member), value, LeaseId::NONE)]).await
+        let renewal = put(renewal_key(member), value, LeaseId::NONE);
+        self.engine.internal_keys().write(vec![renewal]).await
     }
 
     async fn delete_renewal_row(&self, member: NodeId) -> Result<(), Error> {
-        self.engine.internal_write(vec![delete_key(&renewal_key(member))]).await
+        self.engine.internal_keys().write(vec![delete_key(&renewal_key(member))]).await
     }
 
     /// The hash of a member's key according to the member table.
@@ -199,7 +200,7 @@ impl Certificates {
         // Members that run an older version may not know this command. Only its kind matters for
         // the check, so the key is empty.
         let command = self.identify_command(Bytes::new());
-        if !self.engine.is_supported_by_all(&command) {
+        if !self.engine.view().is_supported_by_all(&command) {
             return Err(Error::NotCapable.into());
         }
         Ok(())
@@ -212,8 +213,9 @@ impl Certificates {
         next: StagedKey,
     ) -> Result<CertifiedKey, CertificateError> {
         if !current.has_ca_key() {
+            let connections = &self.engine.connections;
             let request =
-                self.engine.with_peers(|peers| peers.request_certificate(next.public_key()))?;
+                connections.with_peers(|peers| peers.request_certificate(next.public_key()))?;
             let certificate = request.await?;
             return Ok(CertifiedKey { current, next, certificate });
         }
@@ -232,7 +234,7 @@ impl Certificates {
         let Some(_key_guard) = self.key_lock.try_lock_arc() else { return };
 
         self.install_renewed_key();
-        if self.engine.has_leader()
+        if self.engine.view().has_leader()
             && let Err(error) = self.publish_key().await
         {
             log::debug!("cannot register this board's key with the cluster yet: {error}");

@@ -243,7 +243,7 @@ impl Certificates {
         }
 
         // The leader delays a learner's automatic promotion for the CA key only if it can send it.
-        self.engine.set_can_send_key(tls.has_ca_key());
+        self.engine.policies_mut().autopilot.set_can_send_key(tls.has_ca_key());
         self.board_tls.replace(Some(tls));
     }
 }

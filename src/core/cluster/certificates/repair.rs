@@ -66,7 +66,7 @@ impl Certificates {
     }
 
     async fn check_identity_file(&self) -> Result<(), CertificateError> {
-        let file = self.engine.identity_file();
+        let file = self.engine.dir.identity_file();
         if let Some(is_damaged) = unblock(move || file.is_damaged()).await? {
             self.record_damage(SmallFile::Identity, is_damaged);
         }
@@ -101,7 +101,8 @@ impl Certificates {
         }
 
         let tls = self.board_tls()?;
-        let request = self.engine.with_peers(|peers| peers.request_lost_certificates(tls))?;
+        let request =
+            self.engine.connections.with_peers(|peers| peers.request_lost_certificates(tls))?;
         let replacement = request.await?;
         self.with_board_tls(move |tls| tls.restore_certificates(&replacement)).await?;
         self.repair_locally().await
@@ -110,7 +111,7 @@ impl Certificates {
     /// Makes the repairs that need no other board.
     async fn repair_locally(&self) -> Result<(), CertificateError> {
         if self.damage.borrow().is_pending(SmallFile::Identity) {
-            let file = self.engine.identity_file();
+            let file = self.engine.dir.identity_file();
             unblock(move || file.save()).await?;
             self.check_identity_file().await?;
         }
@@ -120,7 +121,7 @@ impl Certificates {
         let me = self.engine.id();
         let may_certify =
             self.listed_key(me).is_none_or(|listed| listed.is_empty() || listed == key);
-        let is_learner = self.engine.has_leader() && self.engine.is_learner(me);
+        let is_learner = self.engine.view().has_leader() && self.engine.view().is_learner(me);
 
         let repair = move |tls: &mut TlsIdentity| {
             if may_certify {

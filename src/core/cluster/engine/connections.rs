@@ -1,11 +1,10 @@
 //! Reports the state of the connections to the other members.
 
+use std::cell::{Ref, RefCell};
 use std::time::Duration;
 
 use solder_base::types::{NodeId, scaled_timeout};
 use solder_peer::{PeerMetrics, PeerReachability, Peers};
-
-use super::Engine;
 
 /// A connection is stable once it has been up for this long. This is etcd's health interval.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -14,7 +13,24 @@ const STABLE_AFTER: Duration = Duration::from_secs(5);
 #[error("this member has no peers, or is stopping")]
 pub struct NoPeers;
 
-impl Engine {
+/// Holds `None` if this member has no peer connections, or has closed them.
+pub(crate) struct Connections {
+    peers: RefCell<Option<Peers>>,
+}
+
+impl Connections {
+    pub(super) fn new(peers: Option<Peers>) -> Connections {
+        Connections { peers: RefCell::new(peers) }
+    }
+
+    pub(super) fn peers(&self) -> Ref<'_, Option<Peers>> {
+        self.peers.borrow()
+    }
+
+    pub(super) fn take(&self) -> Option<Peers> {
+        self.peers.take()
+    }
+
     /// Calls `action` with the peer connections.
     pub(crate) fn with_peers<T>(&self, action: impl FnOnce(&Peers) -> T) -> Result<T, NoPeers> {
         match &*self.peers.borrow() {
@@ -27,7 +43,7 @@ impl Engine {
     /// may drop again.
     pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {
         let is_stable = |active_for: Duration| active_for >= scaled_timeout(STABLE_AFTER);
-        let peers = self.peer_metrics();
+        let peers = self.metrics();
         peers.iter().any(|peer| peer.id == id && peer.active_for.is_some_and(is_stable))
     }
 
@@ -38,19 +54,14 @@ impl Engine {
 
     /// The members that have an active connection with this member.
     pub(crate) fn reachable_peers(&self) -> Vec<NodeId> {
-        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
+        self.metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
     }
 
-    pub(crate) fn peer_metrics(&self) -> Vec<PeerMetrics> {
+    pub(crate) fn metrics(&self) -> Vec<PeerMetrics> {
         self.with_peers(Peers::metrics).unwrap_or_default()
     }
 
-    pub(crate) fn peer_links(&self) -> Vec<PeerReachability> {
+    pub(crate) fn links(&self) -> Vec<PeerReachability> {
         self.with_peers(Peers::reachability).unwrap_or_default()
-    }
-
-    /// Describes an unreachable peer: the address tried, the error and the duration.
-    pub(crate) fn describe_unreachable(&self, link: &PeerReachability) -> String {
-        self.state().describe_unreachable(link)
     }
 }

@@ -1,10 +1,14 @@
 //! The changes that other modules can make to this member's local state. They take effect
-//! immediately. Changes to the cluster's state go through `requests`.
+//! immediately. Changes to the cluster's state go through `requests`, and events that concern only
+//! one policy through `Engine::policies_mut`.
 
-use solder_base::types::NodeId;
+use std::time::Instant;
+
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
 use solder_peer::{MemberList, PeerUrl};
+use solder_replica::Event;
 
-use super::Engine;
+use super::{Engine, EngineState, MemberTable, StoreLimits};
 use crate::board::identity::Identity;
 use crate::board::open_error::OpenError;
 
@@ -16,69 +20,58 @@ impl Engine {
         &self,
         change: impl FnOnce(&mut Identity),
     ) -> Result<(), OpenError> {
-        let mut identity = self.saved_identity.borrow_mut();
-        change(&mut identity);
+        self.with_state(|state| change(&mut state.view.identity));
 
         // After a failure, the identity may be incomplete, or belong to an older format.
-        if !self.has_storage_failed() {
-            self.dir.save_identity(identity.clone())?;
+        if !self.view().has_storage_failed() {
+            self.dir.save_identity(self.identity().clone())?;
         }
         Ok(())
     }
 
     /// Changes this member's name and schedules its publication.
     pub(crate) fn publish_name(&self, name: String) {
-        self.with_state(|state| state.publish_name(name));
-    }
-
-    /// Sets the client URLs at startup, without logging a change.
-    pub(crate) fn init_client_urls(&self, urls: Vec<String>) {
-        self.with_state(|state| state.options.client_urls = urls);
-    }
-
-    /// Changes the client URLs and schedules their publication.
-    pub(crate) fn publish_client_urls(&self, urls: Vec<String>) {
-        self.with_state(|state| state.publish_client_urls(urls));
-    }
-
-    /// Autopilot waits for learners to have the CA key only if this board can send it.
-    pub(crate) fn set_can_send_key(&self, can_send_key: bool) {
-        self.with_state(|state| state.set_can_send_key(can_send_key));
-    }
-
-    /// Tells autopilot whether the learner from `learner_awaiting_key` now has the CA key.
-    pub(crate) fn record_key_result(&self, id: NodeId, has_key: bool) {
-        self.with_state(|state| state.record_key_result(id, has_key));
-    }
-
-    /// On the leader: returns whether the voter is up to date, and its storage is healthy.
-    pub(crate) fn can_lead(&self, id: NodeId) -> bool {
-        self.state().can_lead(id)
+        self.with_state(|state| {
+            state.view.member_table.set_own_name(state.view.identity.member, name);
+            state.policies.publisher.schedule_check();
+        });
     }
 
     /// Moves the leadership to a voter that reaches `learner`, unless the last handover is recent.
     pub(crate) fn hand_over_for_learner(&self, to: NodeId, learner: NodeId) {
-        self.with_state(|state| state.hand_over_for_learner(to, learner));
+        self.with_state(|state| {
+            if state.policies.handover.try_begin(&state.view, Instant::now()) {
+                state.hand_over(to, learner);
+            }
+        });
     }
 
-    /// Tries to connect to all voters for a while. A learner does not do so otherwise.
-    pub(crate) fn test_voters(&self) {
-        self.with_state(|state| state.test_voters());
+    pub(crate) fn record_limits(&self, id: NodeId, limits: StoreLimits) {
+        self.with_state(|state| state.view.peer_limits.record(id, limits));
     }
 
-    /// Stops this member with a fatal error, because member `by` lists it as removed.
-    pub(crate) fn exit_as_removed(&self, by: NodeId) {
-        self.with_state(|state| state.on_removed(by));
+    /// Ends a dispute about this member's data, if the other members' statements decide it.
+    pub(crate) fn act_on_verdict(&self) {
+        self.with_state(EngineState::act_on_verdict);
+        self.schedule_turn();
     }
 
-    /// Waits until another member confirms that this one was removed.
-    pub(crate) async fn wait_until_removed(&self) {
-        self.wait_until(|| self.state().is_removed()).await;
+    pub(crate) fn clear_own_corrupt_alarm(&self) {
+        let action = AlarmAction::Deactivate;
+        let request = AlarmRequest { action, member: self.id(), kind: AlarmKind::Corrupt };
+        self.with_state(|state| state.propose_internal(&Command::Alarm(request)));
+        self.schedule_turn();
+    }
+
+    /// Asks the leader, at its next heartbeat, for a copy that replaces this member's full store.
+    pub(crate) fn request_fresh_copy(&self) {
+        self.with_state(|state| state.step(Event::FreshCopyFits));
     }
 
     /// Records that a member was found at a URL other than the one in its row.
     pub(crate) fn add_url_hint(&self, id: NodeId, url: PeerUrl) {
-        let is_new = self.with_state(|state| state.add_url_hint(id, url.clone()));
+        let is_new =
+            self.state.borrow_mut().change_addresses(|table| table.add_url_hint(id, url.clone()));
         if is_new {
             log::info!("member {id} was found at {url}");
             self.schedule_turn();
@@ -88,8 +81,8 @@ impl Engine {
     /// Connects a board that knows no members yet to those in a list that it received from `url`.
     pub(crate) fn set_initial_members(&self, list: MemberList, url: PeerUrl) {
         let sender = list.member;
-        let has_changed = self.with_state(|state| state.set_initial_members(list, url.clone()));
-        if has_changed {
+        let set_members = |table: &mut MemberTable| table.set_initial_members(list, url.clone());
+        if self.with_state(|state| state.change_addresses(set_members)) {
             log::info!("found member {sender} at {url}. Connecting to the members that it listed");
             self.schedule_turn();
         }

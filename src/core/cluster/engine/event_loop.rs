@@ -28,6 +28,7 @@ use solder_replica::{Event, PeerMessage};
 
 use super::block_on::SleepMode;
 use super::clock::TickClock;
+use super::policy::Policies;
 use super::{Engine, EngineEvent, EngineState, FatalError, Lifecycle};
 
 impl Engine {
@@ -66,7 +67,7 @@ impl Engine {
         let now = Instant::now();
 
         // `EngineState::turn` delivers the last tick, and runs the periodic checks once.
-        let ticks = timers.clock.take_due(now, state.options.timing.heartbeat);
+        let ticks = timers.clock.take_due(now, state.view.timing.heartbeat);
         for _ in 1..ticks {
             state.step(Event::Tick);
         }
@@ -114,28 +115,32 @@ impl Engine {
         }
     }
 
-    /// Passes the status of the peer connections to `EngineState`, if it is time to check them.
+    /// Passes the status of the peer connections to the policies, if it is time to check them.
     fn check_links(&self, state: &mut EngineState) {
-        if state.is_link_check_due() {
-            state.record_connected(&self.reachable_peers());
+        let view = &state.view;
+        let Policies { autopilot, link_tester, .. } = &mut state.policies;
+        if autopilot.is_link_check_due(view) {
+            autopilot.record_connected(view, &self.connections.reachable_peers());
         }
-        if state.is_link_report_due() {
-            state.report_links(&self.peer_links());
+        if link_tester.start_check_if_due(view) {
+            state.outbox.to_peers.extend(link_tester.take_report(view, &self.connections.links()));
         }
     }
 
     fn check_disk(&self, state: &mut EngineState) {
         let clocks = &self.workers.liveness;
-        let overdue = clocks.overdue_write().filter(|_| !state.has_storage_failed());
+        let overdue = clocks.overdue_write().filter(|_| !state.view.has_storage_failed());
         if overdue.is_some() {
             clocks.excuse_storage_threads();
         }
-        state.record_overdue_write(overdue);
+        if let Some(is_hung) = state.policies.hung_disk.on_tick(overdue) {
+            state.step(Event::DiskHung(is_hung));
+        }
     }
 
     fn dispatch_output(&self, state: &mut EngineState) {
-        if state.has_storage_failed() {
-            drop(self.peers.take());
+        if state.view.has_storage_failed() {
+            drop(self.connections.take());
             state.outbox.to_wal.clear();
             self.workers.threads.wal.close();
         }
@@ -143,12 +148,11 @@ impl Engine {
 
         // Peers detect a disk that has lost writes by the list of process starts in `member.toml`.
         // After the repair, reset the list so that they do not detect the same loss again.
-        if state.storage.rollback_repaired {
-            state.storage.rollback_repaired = false;
-            self.dir.reset_starts(&mut self.saved_identity.borrow_mut());
+        if mem::take(&mut state.outbox.rollback_repaired) {
+            self.dir.reset_starts(&mut state.view.identity);
         }
         // After a compaction, wake the task that hashes the keys for comparison with other members.
-        if let Some(compaction) = state.alarms.next_comparison.take() {
+        if let Some(compaction) = state.outbox.next_comparison.take() {
             self.next_comparison.put(compaction);
         }
 
@@ -159,7 +163,7 @@ impl Engine {
     /// Moves peer events into the inbox. Requests and responses outside Raft, such as lease
     /// renewals, go to `rpcs` instead.
     fn receive_from_peers(&self, state: &mut EngineState, waker: &Waker) {
-        if let Some(peers) = &*self.peers.borrow() {
+        if let Some(peers) = &*self.connections.peers() {
             peers.take_events(&mut state.inbox.peer_events, waker);
 
             let mut rpcs = self.rpcs.borrow_mut();
@@ -170,14 +174,14 @@ impl Engine {
     /// Sends the queued messages, after giving the `peer` crate the current Raft state and any new
     /// member table.
     fn send_to_peers(&self, state: &mut EngineState) {
-        let Some(peers) = &*self.peers.borrow() else {
+        let Some(peers) = &*self.connections.peers() else {
             // Raft tolerates lost messages.
             state.outbox.to_peers.clear();
             return;
         };
 
         // Peers exchange this state in their handshakes, to detect a disk that has lost writes.
-        let node = state.replica.node();
+        let node = state.view.node();
         peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
         peers.set_history(node.history_report());
         peers.set_last_candidacy(node.last_candidacy());
@@ -186,7 +190,7 @@ impl Engine {
         }
         if let Some(table) = state.take_peer_table() {
             peers.set_members(table);
-            peers.set_timeouts(state.call_timeouts());
+            peers.set_timeouts(state.view.timing.calls());
         }
 
         for message in state.outbox.to_peers.drain(..) {
@@ -235,8 +239,8 @@ impl EngineTimers {
     /// Returns when the next turn is due, after a turn that began at `now`.
     fn next_wake(&mut self, state: &EngineState, now: Instant) -> Instant {
         let may_skip_ticks = state.is_idle() && !self.needs_tick;
-        let idle_ticks = if may_skip_ticks { state.replica.idle_ticks() } else { 0 };
-        let next_tick = self.clock.plan_sleep(idle_ticks, state.options.timing.heartbeat);
+        let idle_ticks = if may_skip_ticks { state.view.replica.idle_ticks() } else { 0 };
+        let next_tick = self.clock.plan_sleep(idle_ticks, state.view.timing.heartbeat);
 
         let previous_deadline = mem::replace(&mut self.deadline, state.deadline());
         let Some(deadline) = self.deadline else { return next_tick };

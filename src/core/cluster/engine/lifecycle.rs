@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_peer::Peers;
@@ -11,7 +11,7 @@ use solder_peer::Peers;
 use super::opened::OpenedMember;
 use super::replica_options::TRANSFER_CHUNK_BYTES;
 use super::state::begin_first_election;
-use super::{Budgets, Engine, EngineEvent, EngineRequest, EngineState, Wakeups, Workers};
+use super::{Budgets, Connections, Engine, EngineRequest, EngineState, Wakeups, Workers};
 use crate::board::store_crashes;
 use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
@@ -37,28 +37,23 @@ impl Engine {
         let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
         let mut effects = replica.start();
         // The only member campaigns immediately. In a larger cluster this does nothing.
-        effects.extend(begin_first_election(&mut replica, &options));
+        effects.extend(begin_first_election(&mut replica, &options.timing));
 
         let OpenedMember { member_table, leases, tokens, access, repairs, .. } = opened;
+        let options = Rc::new(options);
         let mut state =
-            EngineState::new(replica, &store, member_table, leases, &identity, &options);
+            EngineState::new(replica, &store, member_table, leases, identity, options.clone());
         if let Some(failure) = opened.failure {
             state.halt(failure);
         } else if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
-            state.stop_serving();
-            state.outbox.events.push_back(EngineEvent::StoreDamaged);
-
-            let recheck = &mut state.storage.repair.recheck;
-            recheck.attempts = store_crashes::crashed_rechecks(&options.data_dir);
-            recheck.on_damaged(Instant::now());
-            state.request_due_recheck(Instant::now());
+            state.on_damaged_at_start(store_crashes::crashed_rechecks(&options.data_dir));
         }
         load_stored_state(&mut state, tokens);
 
         let store_options = store_thread::Options {
-            origin: identity.member,
-            starts_halted: state.has_storage_failed(),
-            replay_until: state.storage.progress.replay_until,
+            origin: state.view.id(),
+            starts_halted: state.view.has_storage_failed(),
+            replay_until: state.view.storage.progress.replay_until,
             chunk_bytes: TRANSFER_CHUNK_BYTES,
             flush_interval: options.storage.flush_interval,
             pending_bytes_max: options.storage.store.pending_bytes_max,
@@ -79,15 +74,14 @@ impl Engine {
         Rc::new(Engine {
             budgets: Budgets::new(&options),
             options,
-            saved_identity: RefCell::new(identity.clone()),
-            identity,
+            start_number: state.view.identity.starts.last().number,
             state: RefCell::new(state),
             queue: RefCell::default(),
             polled_trace: RefCell::default(),
             wakeups: Wakeups::new(),
             stage: Cell::new(Lifecycle::Running),
             workers: Workers { threads, inbox, hot_keys, repairs, access_file, liveness },
-            peers: RefCell::new(peers),
+            connections: Connections::new(peers),
             rpcs: RefCell::default(),
             next_comparison: Slot::new(),
             dir,
@@ -108,12 +102,11 @@ impl Engine {
 
         self.resign_leadership().await;
         self.stage.set(Lifecycle::Stopping);
-        self.wait_with_timeout(self.request_timeout(), || self.state().is_idle()).await;
+        self.wait_with_timeout(self.timing().request_timeout, || self.state().is_idle()).await;
         self.final_flush().await;
         store_crashes::forget(&self.options.data_dir);
 
-        let peers = self.peers.borrow_mut().take();
-        if let Some(peers) = peers {
+        if let Some(peers) = self.connections.take() {
             peers.stop().await;
         }
 
@@ -129,16 +122,17 @@ impl Engine {
         self.workers.threads.wal.send_all(&mut wal_jobs);
 
         // The flush may never fit, and a restart is one of the fixes.
-        if self.is_map_full() {
+        if self.view().is_map_full() {
             return;
         }
 
         // Wait only for entries applied so far, so that later writes by other members cannot delay
         // shutdown.
-        let applied = self.applied_index();
+        let applied = self.view().applied_index();
         self.flush();
 
-        let is_flushed = || self.state().storage.progress.flushed >= applied || self.is_repairing();
+        let is_flushed =
+            || self.view().storage.progress.flushed >= applied || self.view().is_repairing();
         let has_finished = self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await;
         if !has_finished {
             log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
@@ -148,7 +142,7 @@ impl Engine {
     /// Transfers leadership before shutdown, so that the other members need not wait for an
     /// election timeout.
     async fn resign_leadership(&self) {
-        if !self.is_leader() || self.membership().voters.len() <= 1 {
+        if !self.view().is_leader() || self.membership().voters.len() <= 1 {
             return;
         }
 
@@ -159,7 +153,7 @@ impl Engine {
             }
         };
 
-        let timed_out = within(2 * self.election_timeout(), handed_over).await.is_none();
+        let timed_out = within(2 * self.timing().election, handed_over).await.is_none();
         if timed_out {
             log::warn!("no other member took over leadership in time");
         }
@@ -171,10 +165,5 @@ impl Engine {
 fn load_stored_state(state: &mut EngineState, tokens: Vec<TokenRow>) {
     state.update_access_rows(tokens);
     state.member_table_changed().expect("the feature level was checked when the store was opened");
-
-    // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a
-    // new one.
-    state.apply_corrupt_alarm(&[]);
-    // If this member's stored NOSPACE alarm was for a full disk, clear it once there is free space.
-    state.adopt_alarm();
+    state.policies.alarms.on_start(&state.view);
 }

@@ -10,7 +10,7 @@ use solder_base::types::NodeId;
 use solder_raft as raft;
 use solder_replica as replica;
 
-use crate::board::options::Options;
+use crate::board::options::{Options, TimingOptions};
 
 /// After this long without a write, the WAL gets a write that only records the commit index. The
 /// interval is long because each write wears the SD card.
@@ -44,14 +44,18 @@ pub(crate) const TRANSFER_CHUNK_BYTES: u64 = 256 << 10;
 /// A stalled transfer is abandoned after this many election timeouts.
 const TRANSFER_GIVE_UP_ELECTIONS: u64 = 60;
 
-pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
-    let raft = raft_options(options, id);
+pub(crate) fn replica_options(
+    options: &Options,
+    timing: &TimingOptions,
+    id: NodeId,
+) -> replica::Options {
+    let raft = raft_options(options, timing, id);
     let election_ticks = u64::from(raft.election_ticks);
 
     replica::Options {
         raft,
-        mark_idle_ticks: options.ticks(COMMIT_MARK_DELAY).into(),
-        request_timeout_ticks: options.ticks(options.timing.request_timeout).into(),
+        mark_idle_ticks: timing.ticks(COMMIT_MARK_DELAY).into(),
+        request_timeout_ticks: timing.ticks(timing.request_timeout).into(),
         requests_max: options.limits.requests_max,
         transfers_max: TRANSFERS_MAX,
         transfer_chunk_bytes: TRANSFER_CHUNK_BYTES,
@@ -60,10 +64,10 @@ pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options
     }
 }
 
-fn raft_options(options: &Options, id: NodeId) -> raft::Options {
+fn raft_options(options: &Options, timing: &TimingOptions, id: NodeId) -> raft::Options {
     raft::Options {
         id,
-        election_ticks: options.ticks(options.timing.election),
+        election_ticks: timing.ticks(timing.election),
         heartbeat_ticks: 1,
         append_bytes_max: APPEND_BYTES_MAX,
         window_bytes: WINDOW_BYTES,
@@ -73,7 +77,7 @@ fn raft_options(options: &Options, id: NodeId) -> raft::Options {
         apply_bytes_max: options.limits.unapplied_bytes_max,
         reads_max: options.limits.requests_max,
         relay_fanout: RELAY_FANOUT,
-        relay_check_ticks: options.ticks(RELAY_CHECK_INTERVAL),
+        relay_check_ticks: timing.ticks(RELAY_CHECK_INTERVAL),
         relay_busy_entries: RELAY_BUSY_ENTRIES,
         auto_repair: options.recovery.auto_repair,
         bugs: options.bugs,

@@ -6,17 +6,15 @@
 //!
 //! So the board remembers each timestamp together with its uptime at that moment (`RoleStamp`).
 //! Once the clock is set, the boot time plus that uptime gives the true time. `member::role_times`
-//! stores it as a *correction* in a hidden key, and `role_since_s` applies it.
+//! stores it as a *correction* in a hidden key, and `View::role_since_s` applies it.
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use smol::channel::{Receiver, Sender, bounded};
-use solder_base::types::NodeId;
 use solder_base::types::reserved::ROLE_TIME_PREFIX;
 
-use super::Engine;
 use crate::clock::{self, BootInstant};
 use crate::threads::token_feed::TokenRow;
 
@@ -88,12 +86,4 @@ pub(super) fn parse_correction(row: &TokenRow) -> Option<(u64, u64)> {
     let issued_s = row.name.strip_prefix(ROLE_TIME_PREFIX)?.parse().ok()?;
     let corrected_s = str::from_utf8(&row.value).ok()?.parse().ok()?;
     Some((issued_s, corrected_s))
-}
-
-impl Engine {
-    /// The Unix time at which a member got its role, or 0 if that is unknown.
-    pub(crate) fn role_since_s(&self, id: NodeId) -> u64 {
-        let issued_s = self.member_table().row(id).map_or(0, |row| row.since_s);
-        self.role_time_corrections().get(&issued_s).copied().unwrap_or(issued_s)
-    }
 }

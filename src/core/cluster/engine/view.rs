@@ -1,131 +1,104 @@
-//! Read-only access to the member's current state.
+//! `View`: the facts about this member that everything else decides from.
 //!
-//! A returned `Ref` borrows the engine's state. Drop it before an `await`, and before calling a
-//! method in `controls`.
+//! Only the spine (`state`) changes them. Policies get `&View`, and the modules above the engine
+//! borrow it with `Engine::view`. `names` has the methods that describe members to operators.
 
-use std::cell::Ref;
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
-    AlarmKind, CallTimeouts, ClusterId, ClusterRow, Command, Error, Index, MemberRow, Membership,
-    NodeId, Revision,
+    ClusterId, Command, Index, MemberRow, Membership, NodeId, Revision, Term,
 };
-use solder_client::rpc::Condition;
-use solder_raft::Node;
+use solder_raft::{Node, Role};
+use solder_replica::Replica;
 
 use super::member_table::MemberTable;
-use super::{Engine, MemberMetrics};
+use super::policy::quotas::PeerLimits;
+use super::state::{LogProgress, StorageState};
 use crate::board::identity::Identity;
-use crate::board::options::Options;
-use crate::board::record::RememberedFile;
-use crate::board::repair_log::RepairLog;
-use crate::board::storage_failure::StorageFailure;
-use crate::threads::liveness::Liveness;
+use crate::board::options::{Options, TimingOptions};
 use crate::threads::reports::DatabaseSpace;
 
-/// This member's identity and settings.
-impl Engine {
+pub(crate) struct View {
+    pub(super) replica: Replica,
+    /// The current contents of `member.toml`.
+    pub(crate) identity: Identity,
+    /// The options at startup, shared with `Engine`.
+    pub(super) options: Rc<Options>,
+    /// The timeouts in use. The cluster's settings override those of `options`.
+    pub(super) timing: TimingOptions,
+    pub(super) member_table: MemberTable,
+    /// The corrected Unix times of role changes that were recorded while a board's clock was wrong,
+    /// keyed by the timestamp in the member's row.
+    pub(crate) role_time_corrections: BTreeMap<u64, u64>,
+    /// Members whose process has exited and that have not reconnected since.
+    pub(super) exited: BTreeSet<NodeId>,
+    /// How much data the other members can store.
+    pub(crate) peer_limits: PeerLimits,
+    /// Time zero for the clocks of autopilot and the handover.
+    pub(super) started_at: Instant,
+    pub(crate) storage: StorageState,
+}
+
+/// The cluster's members and their roles.
+impl View {
+    /// The id of this member.
     pub(crate) fn id(&self) -> NodeId {
         self.identity.member
     }
 
     pub(crate) fn name(&self) -> String {
-        self.member_table().name(self.id()).to_owned()
+        self.member_table.name(self.id()).to_owned()
     }
 
-    /// The identity at startup. See `saved_identity` for fields that can change later.
-    pub(crate) fn identity(&self) -> &Identity {
-        &self.identity
+    pub(super) fn uptime(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.started_at)
     }
 
-    /// Calls `read` with the current contents of `member.toml`.
-    pub(crate) fn saved_identity<T>(&self, read: impl FnOnce(&Identity) -> T) -> T {
-        read(&self.saved_identity.borrow())
+    pub(crate) fn node(&self) -> &Node {
+        self.replica.node()
     }
 
-    /// The ids of this cluster and of the cluster that it was restored from. Tokens of both are
-    /// valid here.
+    /// The IDs of this cluster and of the cluster that it was restored from (0 if there is none).
+    /// Tokens of both are valid here.
     pub(crate) fn own_cluster_ids(&self) -> [ClusterId; 2] {
-        self.state().own_cluster_ids()
+        [self.identity.cluster, ClusterId(self.member_table.cluster.follows)]
     }
 
-    /// The options at startup.
-    pub(crate) fn options(&self) -> &Options {
-        &self.options
-    }
-
-    /// The options, updated with the current client URLs and timeouts.
-    pub(crate) fn current_options(&self) -> Ref<'_, Options> {
-        Ref::map(self.state(), |state| &state.options)
-    }
-
-    pub(crate) fn heartbeat_interval(&self) -> Duration {
-        self.state().options.timing.heartbeat
-    }
-
-    pub(crate) fn election_timeout(&self) -> Duration {
-        self.state().options.timing.election
-    }
-
-    pub(crate) fn call_timeouts(&self) -> CallTimeouts {
-        self.state().call_timeouts()
-    }
-
-    /// How long a request waits for its response.
-    pub(crate) fn request_timeout(&self) -> Duration {
-        self.state().options.timing.request_timeout
-    }
-
-    pub(crate) fn tls_dir(&self) -> PathBuf {
-        self.dir.tls_dir()
-    }
-
-    pub(crate) fn identity_file(&self) -> Arc<RememberedFile> {
-        self.dir.identity_file()
-    }
-
-    /// The small files whose last write has failed. None once the storage has failed as a whole.
-    pub(crate) fn unsaved_files(&self) -> Vec<Arc<RememberedFile>> {
-        let repairs = self.workers.repairs.file.clone();
-        let files = [self.identity_file(), repairs, self.workers.access_file.clone()];
-        files.into_iter().filter(|file| file.has_failed() && !self.has_storage_failed()).collect()
-    }
-
-    pub(crate) fn db_dir(&self) -> PathBuf {
-        self.dir.db()
-    }
-}
-
-/// The cluster's members and their roles.
-impl Engine {
-    pub(crate) fn raft(&self) -> Ref<'_, Node> {
-        Ref::map(self.state(), |state| state.replica.node())
+    pub(super) fn own_row(&self) -> Option<&MemberRow> {
+        self.member_table.row(self.id())
     }
 
     /// The membership according to the Raft log, including changes that are not committed yet.
-    pub(crate) fn membership(&self) -> Ref<'_, Membership> {
-        Ref::map(self.raft(), Node::membership)
+    pub(crate) fn membership(&self) -> &Membership {
+        self.node().membership()
     }
 
-    /// The replicated record (*row*) of each member, and the cluster's settings.
-    pub(crate) fn member_table(&self) -> Ref<'_, MemberTable> {
-        Ref::map(self.state(), |state| &state.member_table)
+    /// Returns whether this is the only member.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.membership().members().eq([self.id()])
     }
 
-    /// A copy of a member's record in the member table.
-    pub(crate) fn member_row(&self, id: NodeId) -> Option<MemberRow> {
-        self.member_table().row(id).cloned()
+    /// Unlike `!is_alone`, this is false on a new board that does not know the membership yet.
+    pub(crate) fn has_others(&self) -> bool {
+        self.membership().members().any(|id| id != self.id())
     }
 
-    pub(crate) fn cluster_settings(&self) -> ClusterRow {
-        self.member_table().cluster.clone()
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.membership().voters.iter().copied().collect()
+    }
+
+    pub(crate) fn is_voter(&self, id: NodeId) -> bool {
+        self.membership().voters.contains(&id)
+    }
+
+    pub(crate) fn is_learner(&self, id: NodeId) -> bool {
+        self.membership().learners.contains(&id)
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.state().leader()
+        self.node().leader()
     }
 
     pub(crate) fn has_leader(&self) -> bool {
@@ -133,238 +106,106 @@ impl Engine {
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        self.state().is_leader()
+        self.node().role() == Role::Leader
     }
 
-    /// Returns whether this member has led so briefly that the others may not have responded yet.
-    pub(crate) fn is_new_leader(&self) -> bool {
-        self.state().is_new_leader()
+    /// The current term, if this member is the leader.
+    pub(super) fn leader_term(&self) -> Option<Term> {
+        if self.is_leader() { Some(self.node().term()) } else { None }
     }
 
-    pub(crate) fn voters(&self) -> Vec<NodeId> {
-        self.state().voters()
+    /// Returns whether `id` is this member, or responds to this member as the leader.
+    pub(super) fn is_online(&self, id: NodeId) -> bool {
+        id == self.id() || self.node().is_responsive(id)
     }
 
-    pub(crate) fn is_voter(&self, id: NodeId) -> bool {
-        self.state().is_voter(id)
+    /// Returns whether this member is the leader and autopilot is enabled.
+    pub(super) fn runs_autopilot(&self) -> bool {
+        self.is_leader() && self.member_table.cluster.voters_max > 0
     }
 
-    pub(crate) fn is_learner(&self, id: NodeId) -> bool {
-        self.state().is_learner(id)
+    /// The highest feature level that all members have published.
+    pub(crate) fn common_level(&self) -> u32 {
+        self.member_table.level(self.membership())
     }
 
-    /// Returns whether this is the cluster's only member.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.state().is_alone()
-    }
-
-    /// Unlike `!is_alone`, this is false on a new board that does not know the membership yet.
-    pub(crate) fn has_others(&self) -> bool {
-        self.state().has_others()
-    }
-
-    /// Returns whether all members are known to run a version that can apply `command`.
+    /// Returns whether all members support this command. A cluster without a feature level is
+    /// treated as level 1.
     pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
-        self.state().is_supported_by_all(command)
+        command.level() <= self.member_table.cluster.level.max(1)
     }
 
-    /// The number of missing founding boards and their total number, while the cluster is forming.
-    pub(crate) fn missing_boards(&self) -> Option<(u32, u32)> {
-        self.state().missing_boards()
-    }
-
-    /// Returns whether this member knows that all founding boards have joined.
-    pub(crate) fn is_formed(&self) -> bool {
-        self.state().has_cluster_state() && self.missing_boards().is_none()
-    }
-
-    /// Returns whether this board has founded a cluster and has not stored its settings yet.
-    pub(crate) fn has_pending_settings(&self) -> bool {
-        self.state().pending_autopilot().is_some()
-    }
-
-    /// The command that would bring this member's row up to date, if it is out of date.
-    pub(crate) fn next_member_update(&self) -> Option<Command> {
-        self.state().next_member_update()
-    }
-
-    /// On the leader: a learner whose promotion waits until it has the CA key.
-    pub(crate) fn learner_awaiting_key(&self) -> Option<NodeId> {
-        self.state().awaiting_key().first().copied()
-    }
-
-    /// The corrected Unix times of role changes that were recorded while a board's clock was wrong,
-    /// keyed by the timestamp in the member's row.
-    pub(crate) fn role_time_corrections(&self) -> Ref<'_, BTreeMap<u64, u64>> {
-        Ref::map(self.state(), |state| &state.role_time_corrections)
+    /// The Unix time at which a member got its role, or 0 if that is unknown.
+    pub(crate) fn role_since_s(&self, id: NodeId) -> u64 {
+        let issued_s = self.member_table.row(id).map_or(0, |row| row.since_s);
+        self.role_time_corrections.get(&issued_s).copied().unwrap_or(issued_s)
     }
 }
 
 /// This member's storage.
-impl Engine {
+impl View {
     pub(crate) fn revision(&self) -> Revision {
-        self.state().metrics.revision
-    }
-
-    pub(crate) fn compacted_revision(&self) -> Revision {
-        self.state().metrics.compacted
+        self.storage.revision
     }
 
     pub(crate) fn applied_index(&self) -> Index {
-        self.state().storage.progress.applied
-    }
-
-    /// The index after the last entry that this member had when it started.
-    pub(crate) fn first_new_index(&self) -> Index {
-        self.state().storage.progress.replay_until
-    }
-
-    /// While the WAL is being replayed, the applied index and the index that reads wait for.
-    pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
-        self.state().replay_progress()
-    }
-
-    /// The number of records so far, while this member is receiving a copy of the store.
-    pub(crate) fn received_records(&self) -> Option<u64> {
-        self.state().received_records()
+        self.storage.progress.applied
     }
 
     pub(crate) fn has_disk_space(&self) -> bool {
-        self.state().storage.space == DatabaseSpace::Available
+        self.storage.space == DatabaseSpace::Available
     }
 
     pub(crate) fn is_map_full(&self) -> bool {
-        self.state().storage.space == DatabaseSpace::MapFull
-    }
-
-    /// The size of the store, as it counts against a quota.
-    pub(crate) fn store_bytes(&self) -> u64 {
-        self.state().storage.quota.usage.total_bytes()
-    }
-
-    /// Returns whether clients with a restricted access token may still write. They may fill only
-    /// part of the quota.
-    pub(crate) fn allows_restricted_writes(&self) -> bool {
-        self.state().allows_restricted_writes()
-    }
-
-    /// Fails if the store is damaged, or if a CORRUPT alarm names this member.
-    pub(crate) fn check_intact(&self) -> Result<(), Error> {
-        if self.is_repairing() {
-            return Err(Error::NotReady);
-        }
-        if self.state().alarms.is_corrupt { Err(Error::Corrupt) } else { Ok(()) }
+        self.storage.space == DatabaseSpace::MapFull
     }
 
     /// Returns whether the store is damaged, or its replacement is not verified yet.
     pub(crate) fn is_repairing(&self) -> bool {
-        self.state().is_repairing()
+        self.storage.repairing_since.is_some()
     }
 
     /// If this is true, so is `is_repairing`.
     pub(crate) fn has_storage_failed(&self) -> bool {
-        self.state().has_storage_failed()
+        self.storage.failure.is_some()
     }
 
-    pub(crate) fn storage_failure(&self) -> Option<StorageFailure> {
-        self.state().storage.failure.clone()
-    }
-
-    pub(crate) fn repairing_since(&self) -> Option<Instant> {
-        self.state().storage.repair.since
-    }
-
-    /// The time until the next repair may start, if repairs have been frequent.
-    pub(crate) fn repair_delay(&self) -> Option<Duration> {
-        Some(self.state().storage.repair.delayed_until?.saturating_duration_since(Instant::now()))
-    }
-
-    pub(crate) fn has_repair_source(&self) -> bool {
-        self.state().has_repair_source()
-    }
-
-    pub(crate) fn is_repair_blocked_by_disk(&self) -> bool {
-        self.is_repairing() && self.state().is_transfer_blocked()
-    }
-
-    pub(crate) fn repairs(&self) -> &Arc<RepairLog> {
-        &self.workers.repairs
-    }
-
-    pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
-        self.state().active_alarms()
-    }
-
-    /// The most severe alarm that this member has applied.
-    pub(crate) fn worst_alarm(&self) -> Option<AlarmKind> {
-        self.state().worst_alarm()
-    }
-
-    pub(crate) fn metrics(&self) -> MemberMetrics {
-        self.state().metrics()
-    }
-
-    /// When the write began that a hung disk has not finished.
-    pub(crate) fn disk_hung_since(&self) -> Option<Instant> {
-        self.state().storage.hung_disk.since
-    }
-
-    /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.
-    pub(crate) fn liveness(&self) -> Liveness {
-        let mut liveness = self.workers.liveness.snapshot();
-        if self.has_storage_failed() {
-            // These threads have no work left, and a restart would interrupt the devices.
-            liveness.log = Duration::ZERO;
-            liveness.store = Duration::ZERO;
+    /// Returns whether linearizable reads can skip Raft because this is the only member. Reads then
+    /// need not wait for committed entries that cannot be applied while the disk is full.
+    ///
+    /// This is safe because a sole member has applied every acknowledged write. No other member
+    /// could have acknowledged one, and once an entry of the current term is applied, so are all
+    /// entries of earlier terms. A removed member may have acknowledged writes before its removal,
+    /// so its row must be gone too, which happens when the removal is applied.
+    pub(crate) fn can_read_locally(&self) -> bool {
+        let is_sole_member = self.is_alone() && !self.member_table.has_other_rows(self.id());
+        if !is_sole_member || !self.is_leader() {
+            return false;
         }
-        liveness
-    }
-}
 
-/// Descriptions of the engine's own work, for operators. A `Condition` is a problem or notice in
-/// the member's status.
-impl Engine {
-    /// A member's name for display. Includes the id if the name is missing or not unique.
-    pub(crate) fn display_name(&self, id: NodeId) -> String {
-        self.state().display_name(id)
+        let node = self.node();
+        node.term_at(node.applied_index()) == Some(node.term())
     }
 
-    /// Describes a member as `member ID (NAME)`.
-    pub(crate) fn describe_member(&self, id: NodeId) -> String {
-        self.state().describe_member(id)
+    /// While the log is being replayed, returns the applied index and the index that must be
+    /// applied before reads are served. Waiting ensures that the member never serves older data
+    /// than it did before the restart.
+    ///
+    /// Returns `None` once replay is complete, or while the member is receiving a store, which
+    /// replaces its data.
+    pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
+        let LogProgress { applied, serves_from, .. } = self.storage.progress;
+        let is_replaying =
+            applied < serves_from && !self.is_repairing() && !self.node().is_catching_up();
+        if is_replaying { Some((applied, serves_from)) } else { None }
     }
 
-    /// Advice on how a board without data can rejoin.
-    pub(crate) fn rejoin_advice(&self) -> String {
-        self.state().rejoin_advice()
-    }
-
-    pub(crate) fn alarm_condition(&self, alarm: (NodeId, AlarmKind)) -> Condition {
-        self.state().alarm_condition(alarm)
-    }
-
-    pub(crate) fn quota_condition(&self) -> Option<Condition> {
-        self.state().quota_condition()
-    }
-
-    pub(crate) fn full_map_condition(&self, member: NodeId) -> Option<Condition> {
-        self.state().full_map_condition(member)
-    }
-
-    pub(crate) fn formation_condition(&self) -> Option<Condition> {
-        self.state().formation_condition()
-    }
-
-    pub(crate) fn link_conditions(&self) -> Vec<Condition> {
-        self.state().link_conditions()
-    }
-
-    pub(crate) fn transfer_conditions(&self) -> Vec<Condition> {
-        self.state().transfer_conditions()
-    }
-
-    /// Reports that the cluster's timeouts are shorter than recommended for this kind of board.
-    pub(crate) fn profile_timeouts_condition(&self) -> Option<Condition> {
-        self.state().profile_timeouts_condition()
+    /// About the revision that `solder recover` would keep, because it applies the whole log.
+    /// `None` if the store is unusable.
+    pub(crate) fn recoverable_revision(&self) -> Option<Revision> {
+        let node = self.node();
+        let unapplied = node.last().index.0.saturating_sub(self.storage.progress.applied.0);
+        let revision = Revision(self.storage.revision.0.saturating_add_unsigned(unapplied));
+        (!self.is_repairing() && !node.is_catching_up()).then_some(revision)
     }
 }

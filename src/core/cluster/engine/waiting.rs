@@ -1,7 +1,4 @@
 //! Lets tasks on the main thread wait until a condition holds.
-//!
-//! A *turn* is one iteration of the engine's event loop. A *tick* is Raft's unit of time: one
-//! heartbeat interval.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -100,7 +97,7 @@ impl Engine {
 
     /// Waits until a leader is known.
     pub(crate) async fn wait_for_leader(&self) -> NodeId {
-        self.wakeups.on_input.wait_for(|| self.leader()).await
+        self.wakeups.on_input.wait_for(|| self.view().leader()).await
     }
 
     /// Like [Engine::wait_until], but checks only after each tick. Use it for long-lived waits,
@@ -117,8 +114,8 @@ impl Engine {
     /// Waits until all entries that were known to be committed before this member started are
     /// applied. Reads wait for this automatically.
     pub(crate) async fn wait_replayed(&self) {
-        if self.replay_progress().is_some() {
-            self.wait_until(|| self.replay_progress().is_none()).await;
+        if self.view().replay_progress().is_some() {
+            self.wait_until(|| self.view().replay_progress().is_none()).await;
         }
     }
 
@@ -127,7 +124,7 @@ impl Engine {
         &self,
         work: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        within(self.request_timeout(), work).await.ok_or(Error::Timeout)
+        within(self.timing().request_timeout, work).await.ok_or(Error::Timeout)
     }
 }
 

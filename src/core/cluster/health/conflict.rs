@@ -22,7 +22,7 @@ const LISTED_MAX: usize = 5;
 
 impl Health {
     pub(super) fn conflict_condition(&self) -> Option<Condition> {
-        self.describe_conflict(self.engine.hides_keys())
+        self.describe_conflict(self.engine.policies().conflicts.hides_keys(&self.engine.view()))
     }
 
     fn describe_conflict(&self, hides_keys: bool) -> Option<Condition> {
@@ -30,7 +30,7 @@ impl Health {
         // Once another board is recovered, the advice is to join that board.
         let is_decided =
             || !self.has_leader() && self.split.borrow().departure_condition(engine).is_some();
-        if !engine.is_in_conflict() || is_decided() {
+        if !engine.policies().conflicts.is_in_conflict() || is_decided() {
             return None;
         }
 
@@ -58,12 +58,13 @@ impl Health {
 }
 
 fn describe_problem(engine: &Engine) -> String {
-    let own = engine.display_name(engine.id());
-    let mut others = Vec::from_iter(rivals(engine).into_iter().map(|id| engine.display_name(id)));
+    let own = engine.view().display_name(engine.id());
+    let mut others =
+        Vec::from_iter(rivals(engine).into_iter().map(|id| engine.view().display_name(id)));
     others.sort_by(|left, right| natural_order(left, right));
     let others = list(&others);
 
-    if engine.has_history_conflict() {
+    if engine.policies().conflicts.has_history_conflict(&engine.view()) {
         format!(
             "{own} and {others} have different writes, because a board has lost the end of its WAL"
         )
@@ -76,8 +77,9 @@ fn describe_problem(engine: &Engine) -> String {
 
 /// The members whose data differs from this member's data.
 fn rivals(engine: &Engine) -> BTreeSet<NodeId> {
-    let mut rivals = BTreeSet::from_iter(engine.lasting_conflicts().into_keys());
-    rivals.extend(engine.comparison().dissenters());
+    let mut rivals =
+        BTreeSet::from_iter(engine.policies().conflicts.lasting(&engine.view()).into_keys());
+    rivals.extend(engine.policies().conflicts.comparison().dissenters());
     rivals
 }
 
@@ -93,16 +95,16 @@ struct Copies<'a> {
 
 impl Copies<'_> {
     fn new(engine: &Engine) -> Copies<'_> {
-        let links = engine.peer_links().into_iter();
+        let links = engine.connections.links().into_iter();
         let connected = links.filter(|link| link.disconnected_for.is_none()).map(|link| link.id);
         let mut unheard = rivals(engine);
-        unheard.extend(connected.filter(|id| engine.is_voter(*id)));
+        unheard.extend(connected.filter(|id| engine.view().is_voter(*id)));
 
         let mut listed = BTreeMap::new();
         let mut unusable = BTreeSet::new();
-        for (id, revision) in engine.recoverable_revisions() {
+        for (id, revision) in engine.policies().conflicts.recoverable_revisions(&engine.view()) {
             unheard.remove(&id);
-            match engine.client_writes(id) {
+            match engine.policies().conflicts.client_writes(&engine.view(), id) {
                 Some(listing) => _ = listed.insert(id, listing),
                 None if revision.is_none() => _ = unusable.insert(id),
                 None => _ = unheard.insert(id),
@@ -129,7 +131,7 @@ impl Copies<'_> {
     }
 
     fn describe(&self, hides_keys: bool) -> String {
-        let name = |id: &NodeId| self.engine.display_name(*id);
+        let name = |id: &NodeId| self.engine.view().display_name(*id);
         let mut facts = Vec::new();
         for id in self.listed.keys().filter(|_| self.listed.len() > 1) {
             let keys = self.own_writes(*id);
@@ -158,7 +160,8 @@ fn list(items: &[impl Borrow<str>]) -> String {
 }
 
 fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
-    let may_end_automatically = !engine.has_history_conflict() && !engine.is_deadlocked();
+    let may_end_automatically = !engine.policies().conflicts.has_history_conflict(&engine.view())
+        && !engine.policies().conflicts.is_deadlocked(&engine.view());
     let first_step = if may_end_automatically {
         "start any boards that are offline, and wait while the boards check their data. If this \
          persists, "
@@ -176,7 +179,7 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
              names none, {choose_yourself}"
         )
     } else if let Some(best) = copies.complete() {
-        let best = engine.display_name(best);
+        let best = engine.view().display_name(best);
         format!(
             "keep the copy that has all client writes: stop Solder on all boards except {best}, \
              and {}",
@@ -186,5 +189,5 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
         format!("no board has all writes, so {choose_yourself}")
     };
 
-    format!("{first_step}{choice}. Then, on each other board, {}", engine.rejoin_advice())
+    format!("{first_step}{choice}. Then, on each other board, {}", engine.view().rejoin_advice())
 }

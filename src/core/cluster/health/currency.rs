@@ -36,9 +36,9 @@ impl Health {
     pub fn current_at(&self) -> Instant {
         let doubts = [
             self.currency.borrow().unconfirmed_since,
-            self.engine.repairing_since(),
-            self.engine.disputed_since(),
-            self.engine.disk_hung_since(),
+            self.engine.view().storage.repairing_since,
+            self.engine.policies().conflicts.disputed_since(),
+            self.engine.policies().hung_disk.since(),
         ];
         doubts.into_iter().flatten().min().unwrap_or_else(Instant::now)
     }
@@ -51,18 +51,18 @@ impl Health {
     /// check. A leader lacks no entries, so it is current unless it fails to apply them.
     /// No member is current while its disk is hung or its store is damaged or in conflict.
     pub fn is_current(&self) -> bool {
-        if self.engine.disk_hung_since().is_some()
+        if self.engine.policies().hung_disk.since().is_some()
             || self.is_repairing()
-            || self.engine.is_in_conflict()
+            || self.engine.policies().conflicts.is_in_conflict()
         {
             return false;
         }
-        if self.engine.is_leader() {
+        if self.engine.view().is_leader() {
             return !self.is_stalled();
         }
 
         let node = self.engine.raft();
-        let is_stale = !self.engine.has_disk_space()
+        let is_stale = !self.engine.view().has_disk_space()
             || self.is_check_overdue()
             || node.is_catching_up()
             || node.is_rolled_back();
@@ -102,14 +102,14 @@ impl Health {
     }
 
     fn is_check_due(&self, since_last: Duration) -> bool {
-        if self.engine.is_alone() {
+        if self.engine.view().is_alone() {
             return false;
         }
         if !self.has_leader() {
             return true;
         }
 
-        let is_behind = self.engine.applied_index() < self.engine.raft().leader_commit();
+        let is_behind = self.engine.view().applied_index() < self.engine.raft().leader_commit();
         if is_behind || self.currency.borrow().checks_promptly {
             since_last >= self.liveness_times().check_interval
         } else {
@@ -127,8 +127,8 @@ impl Health {
         let mut currency = self.currency.borrow_mut();
         let previous_tick = currency.ticked_at.replace(now).unwrap_or(now);
 
-        let records = self.engine.received_records();
-        let is_replaying = self.engine.replay_progress().is_some();
+        let records = self.engine.policies().transfers.received();
+        let is_replaying = self.engine.view().replay_progress().is_some();
         if records != currency.received_records
             || is_replaying
             || (self.is_repairing() && records.is_none())
@@ -153,9 +153,9 @@ impl Health {
     }
 
     pub(super) fn stall_condition(&self) -> Option<Condition> {
-        let has_known_cause = !self.engine.has_disk_space()
+        let has_known_cause = !self.engine.view().has_disk_space()
             || self.engine.raft().is_rolled_back()
-            || self.engine.is_in_conflict()
+            || self.engine.policies().conflicts.is_in_conflict()
             || self.check_intact().is_err();
         if !self.is_stalled() || has_known_cause {
             return None;

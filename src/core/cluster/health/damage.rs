@@ -10,6 +10,7 @@ use super::Health;
 use crate::board::open_error::{new_card_advice, salvage_advice};
 use crate::board::storage_failure::{FailureKind, StorageFailure};
 use crate::engine::Engine;
+use crate::engine::policy::repair;
 use crate::remedy::{self, Card, Remedy, Responders};
 
 /// How often damage is logged again while it lasts.
@@ -29,17 +30,17 @@ pub(super) struct DamageReports {
 impl Health {
     /// Returns whether the store is damaged or being repaired. The member then serves no data.
     pub fn is_repairing(&self) -> bool {
-        self.engine.is_repairing()
+        self.engine.view().is_repairing()
     }
 
     /// Returns whether the member runs without its storage until the process ends.
     pub fn has_storage_failed(&self) -> bool {
-        self.engine.has_storage_failed()
+        self.engine.view().has_storage_failed()
     }
 
     pub async fn wait_for_storage_failure(&self) -> StorageFailure {
         self.failure_waiters.wait_until(|| self.has_storage_failed()).await;
-        self.engine.storage_failure().expect("a failure is final")
+        self.engine.view().storage.failure.clone().expect("a failure is final")
     }
 
     pub(crate) fn set_damaged_file(&self, file: Option<(String, String)>) {
@@ -81,7 +82,7 @@ impl Health {
         let parts = Vec::from_iter(record.repaired).join(" and ");
         let mut details = format!("Solder has repaired damage to {parts} on this board");
         if record.keeps_set_aside {
-            let file = self.engine.db_dir().join("data.mdb.damaged");
+            let file = self.engine.dir.db().join("data.mdb.damaged");
             details += &format!(". The old database was set aside as {}", file.display());
         }
 
@@ -110,7 +111,7 @@ impl Health {
 }
 
 pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
-    if let Some(StorageFailure { kind, problem, mut fix }) = engine.storage_failure() {
+    if let Some(StorageFailure { kind, problem, mut fix }) = engine.view().storage.failure.clone() {
         if kind == FailureKind::Disk {
             fix += &format!(". {}", keep_data_advice(engine));
         }
@@ -120,7 +121,7 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
         );
         return Some(STORAGE_DAMAGED.with(details, fix));
     }
-    if !engine.is_repairing() {
+    if !engine.view().is_repairing() {
         return None;
     }
 
@@ -132,7 +133,7 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
 
 /// How the data survives the replacement of this board's SD card.
 fn keep_data_advice(engine: &Engine) -> String {
-    if !engine.has_others() {
+    if !engine.view().has_others() {
         let salvage = new_card_advice(&engine.options().data_dir);
         return format!("To keep the data of a single board, first {salvage}");
     }
@@ -141,7 +142,8 @@ fn keep_data_advice(engine: &Engine) -> String {
         remedy::choose(Card::New, None, responders)
             .with_invitations(engine.member_table().uses_board_keys())
     };
-    let is_needed_for_quorum = engine.is_voter(engine.id()) && engine.voters().len() <= 2;
+    let is_needed_for_quorum =
+        engine.view().is_voter(engine.id()) && engine.view().voters().len() <= 2;
     if is_needed_for_quorum {
         return format!(
             "To keep the data, stop Solder here, and {}. Afterwards, {} on the new card",
@@ -152,7 +154,7 @@ fn keep_data_advice(engine: &Engine) -> String {
 
     let rejoin = rejoin(Responders::Quorum("another board"));
     let removal = match rejoin {
-        Remedy::RejoinStatic { .. } => format!("remove the member {}, ", engine.name()),
+        Remedy::RejoinStatic { .. } => format!("remove the member {}, ", engine.view().name()),
         _ => String::new(),
     };
     format!("The other boards have the data: {removal}{rejoin} on the new card")
@@ -161,7 +163,7 @@ fn keep_data_advice(engine: &Engine) -> String {
 /// Returns the state of the store's repair, and what an operator can do.
 fn explain_repair(engine: &Engine) -> (String, String) {
     let salvage = salvage_advice(&engine.options().data_dir);
-    if engine.is_alone() {
+    if engine.view().is_alone() {
         let state = if engine.options().recovery.auto_repair {
             "No other board has a copy. Solder keeps checking it, and repairs it only if no \
              current data is lost"
@@ -172,13 +174,13 @@ fn explain_repair(engine: &Engine) -> (String, String) {
     }
 
     let last_resort = last_resort(engine);
-    if !engine.has_repair_source() {
+    if !repair::has_source(&engine.view()) {
         return ("Solder cannot repair it, because no other board may vote".into(), last_resort);
     }
     if !engine.options().recovery.auto_repair {
         return (REPAIR_IS_OFF.into(), ENABLE_REPAIR.into());
     }
-    if let Some(delay) = engine.repair_delay() {
+    if let Some(delay) = engine.policies().repair.delay() {
         let state = format!(
             "The damage keeps recurring, so the next repair starts in {}",
             format_elapsed(delay)
@@ -186,7 +188,7 @@ fn explain_repair(engine: &Engine) -> (String, String) {
         return (state, REPLACE_CARD.into());
     }
     // Having a leader is not enough, because its database may be damaged too.
-    if engine.received_records().is_some() {
+    if engine.policies().transfers.received().is_some() {
         return ("It is being repaired with a copy from the leader".into(), String::new());
     }
 
@@ -198,7 +200,7 @@ fn wal_condition(engine: &Engine) -> Option<Condition> {
     let what = engine.repairs().get().wal?;
     let (state, fix) = if !engine.options().recovery.auto_repair {
         (REPAIR_IS_OFF, ENABLE_REPAIR.to_owned())
-    } else if engine.has_leader() {
+    } else if engine.view().has_leader() {
         ("It is being repaired", String::new())
     } else {
         let fix = format!(

@@ -14,6 +14,7 @@ use solder_client::rpc::{Condition, conditions};
 
 use super::Health;
 use crate::engine::Engine;
+use crate::engine::policy::quotas;
 
 /// A good SD card syncs in under 20 ms.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -107,7 +108,7 @@ impl DiskMonitor {
 
     /// Logs a warning each time that the data gets close to a quota.
     pub(super) fn log_quota(&mut self, engine: &Engine) {
-        let condition = engine.quota_condition();
+        let condition = quotas::conditions::nearly_full(&engine.view(), &engine.policies().alarms);
         if let Some(condition) = &condition
             && !self.is_quota_logged
         {
@@ -118,7 +119,7 @@ impl DiskMonitor {
 
     /// Logs when the leader stops or resumes sending entries to a member with a full disk.
     pub(super) fn log_paused_members(&mut self, engine: &Engine) {
-        if !engine.is_leader() {
+        if !engine.view().is_leader() {
             self.paused_members.clear();
             return;
         }
@@ -131,7 +132,7 @@ impl DiskMonitor {
             log::warn!("{}", paused_condition(engine, *id));
         }
         for id in self.paused_members.difference(&paused) {
-            log::info!("resuming replication to {}", engine.describe_member(*id));
+            log::info!("resuming replication to {}", engine.view().describe_member(*id));
         }
         self.paused_members = paused;
     }
@@ -142,31 +143,31 @@ impl DiskMonitor {
 }
 
 fn paused_condition(engine: &Engine, id: NodeId) -> Condition {
-    if let Some(condition) = engine.full_map_condition(id) {
+    if let Some(condition) = quotas::conditions::full_map(&engine.view(), id) {
         return condition;
     }
 
-    let member = engine.describe_member(id);
+    let member = engine.view().describe_member(id);
     let details =
         format!("the disk of {member} is full, so the cluster continues without that member");
     let fix = "free some space on that board. It then catches up automatically";
-    conditions::DISK_FULL.with(details, fix).about_board(id, engine.display_name(id))
+    conditions::DISK_FULL.with(details, fix).about_board(id, engine.view().display_name(id))
 }
 
 /// Returns a condition if this board's disk or map is full. The board may then never receive the
 /// entries that a request waits for.
 pub(super) fn full_condition(engine: &Engine) -> Option<Condition> {
-    if engine.has_disk_space() {
+    if engine.view().has_disk_space() {
         return None;
     }
-    if let Some(condition) = engine.full_map_condition(engine.id()) {
+    if let Some(condition) = quotas::conditions::full_map(&engine.view(), engine.id()) {
         return Some(condition);
     }
 
-    let name = engine.name();
+    let name = engine.view().name();
     let details =
         format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
-    let alternative = if engine.has_others() { ", or use another member" } else { "" };
+    let alternative = if engine.view().has_others() { ", or use another member" } else { "" };
     let fix = format!("free some space on this board{alternative}");
     Some(conditions::DISK_FULL.with(details, fix))
 }
@@ -185,7 +186,7 @@ pub(super) fn remove_mistaken_full_disks(all: &mut Vec<Condition>) {
 
 /// Corrects the explanation of a missing leader, which assumes that every reachable voter votes.
 pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condition]) {
-    let voters: Vec<String> = engine.voters().iter().map(NodeId::to_string).collect();
+    let voters: Vec<String> = engine.view().voters().iter().map(NodeId::to_string).collect();
     let is_hung_voter = |condition: &Condition| {
         condition.is(conditions::DISK_HUNG) && voters.contains(&condition.member)
     };
@@ -204,10 +205,10 @@ pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condi
 impl Health {
     /// Returns a condition while a write to this board's disk is overdue.
     pub fn hung_disk_condition(&self) -> Option<Condition> {
-        let age = format_elapsed(self.engine.disk_hung_since()?.elapsed());
-        let name = self.engine.name();
+        let age = format_elapsed(self.engine.policies().hung_disk.since()?.elapsed());
+        let name = self.engine.view().name();
         let effect =
-            if self.engine.has_others() { "store changes or vote" } else { "store changes" };
+            if self.engine.view().has_others() { "store changes or vote" } else { "store changes" };
         let details = format!(
             "the disk of {name} has not finished a write for {age}, so that board cannot {effect}"
         );
@@ -219,7 +220,8 @@ impl Health {
     /// Warns about this board's free space, unless `found` already says that its disk is full.
     pub(super) fn free_space_condition(&self, found: &[Condition]) -> Option<Condition> {
         let id = self.engine.id();
-        let warning = self.disk_usage()?.condition()?.about_board(id, self.engine.display_name(id));
+        let warning =
+            self.disk_usage()?.condition()?.about_board(id, self.engine.view().display_name(id));
 
         let is_known =
             |other: &Condition| other.is(conditions::DISK_FULL) && other.member == warning.member;
@@ -238,16 +240,16 @@ impl Health {
     /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota.
     /// Returns `None` if there is enough space.
     pub fn explain_no_space(&self) -> Option<String> {
-        let mut alarms = self.engine.active_alarms();
-        alarms.retain(|(_, kind)| *kind == AlarmKind::NoSpace);
-        if alarms.is_empty() {
+        let view = self.engine.view();
+        let alarms = &self.engine.policies().alarms;
+        let mut active = alarms.active(&view);
+        active.retain(|(_, kind)| *kind == AlarmKind::NoSpace);
+        if active.is_empty() {
             return full_condition(&self.engine).map(|condition| condition.to_string());
         }
 
-        let explanations: Vec<String> = alarms
-            .into_iter()
-            .map(|alarm| self.engine.alarm_condition(alarm).to_string())
-            .collect();
+        let explanations: Vec<String> =
+            active.into_iter().map(|alarm| alarms.condition(&view, alarm).to_string()).collect();
         Some(explanations.join("; "))
     }
 }

@@ -67,7 +67,8 @@ impl Health {
     async fn look_for_former_peer(&self, former: &FormerCluster, url: &str) -> bool {
         let own_id = former.own_id_at(url);
         let Ok(url) = PeerUrl::parse(url) else { return false };
-        let request = self.engine.with_peers(|peers| peers.greet_former_peer(url, own_id));
+        let request =
+            self.engine.connections.with_peers(|peers| peers.greet_former_peer(url, own_id));
         let Ok(request) = request else { return false };
         let Some(board) = request.await else { return false };
 

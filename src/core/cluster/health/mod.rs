@@ -42,6 +42,7 @@ use self::quorum_loss::LeaderOutage;
 use self::rollback::RollbackLog;
 use self::split::SplitDetector;
 use self::timeout_advice::TimeoutAdvisor;
+use crate::engine::policy::{formation, links, quotas, timeouts};
 use crate::engine::{Engine, EngineEvent, MemberMetrics, Waiters};
 use crate::threads::liveness::Liveness;
 
@@ -134,7 +135,7 @@ impl Health {
     }
 
     pub fn liveness_times(&self) -> LivenessTimes {
-        LivenessTimes::new(self.engine.election_timeout())
+        LivenessTimes::new(self.engine.timing().election)
     }
 
     /// Adds a condition of this board, or replaces the one with the same code.
@@ -158,7 +159,7 @@ impl Health {
         let mut all = Vec::new();
         // The damage is the only reason why a single or halted board has no leader.
         let is_explained =
-            self.has_storage_failed() || (self.is_repairing() && self.engine.is_alone());
+            self.has_storage_failed() || (self.is_repairing() && self.engine.view().is_alone());
         if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters())
             && !is_explained
         {
@@ -175,21 +176,19 @@ impl Health {
         let engine = &self.engine;
         let mut all = Vec::new();
 
-        for alarm in engine.active_alarms() {
-            all.push(engine.alarm_condition(alarm));
+        for alarm in engine.policies().alarms.active(&engine.view()) {
+            all.push(engine.policies().alarms.condition(&engine.view(), alarm));
         }
         all.extend(self.disk.borrow().paused_conditions(engine));
-        all.extend(engine.quota_condition());
+        all.extend(quotas::conditions::nearly_full(&engine.view(), &engine.policies().alarms));
         all.extend(self.own_conditions());
         all.extend(self.split.borrow().conditions(engine));
 
-        if let Some(condition) = engine.formation_condition() {
-            all.push(condition);
-        }
-        all.extend(engine.link_conditions());
-        all.extend(engine.transfer_conditions());
+        all.extend(formation::condition(&engine.view()));
+        all.extend(links::conditions::all(&engine.view(), &engine.policies().link_reports));
+        all.extend(engine.policies().transfers.conditions(&engine.view()));
 
-        let leads_others = engine.is_leader() && engine.has_others();
+        let leads_others = engine.view().is_leader() && engine.view().has_others();
         if leads_others && let Some(condition) = self.timeouts.borrow().condition(engine) {
             all.push(condition);
         }
@@ -208,13 +207,14 @@ impl Health {
             self.disk.borrow().slow_disk_condition(),
             self.replay_status().map(|details| conditions::STARTING.with(details, "")),
             rollback::condition(engine),
-            engine.profile_timeouts_condition(),
+            timeouts::profile_condition(&engine.view()),
         ];
 
         let own_id = engine.id();
         let reported = self.reported.borrow();
         let all = detected.into_iter().flatten().chain(reported.values().cloned());
-        all.map(|condition| condition.about_board(own_id, engine.display_name(own_id))).collect()
+        all.map(|condition| condition.about_board(own_id, engine.view().display_name(own_id)))
+            .collect()
     }
 
     /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this
@@ -224,7 +224,7 @@ impl Health {
             .or_else(|| self.hung_disk_condition())
             .or_else(|| self.conflict_condition())
             .or_else(|| self.explain_no_leader())
-            .or_else(|| self.engine.formation_condition())
+            .or_else(|| formation::condition(&self.engine.view()))
             .or_else(|| self.explain_stale())
     }
 
@@ -245,11 +245,12 @@ impl Health {
 
     /// The first step of `cluster_conditions`.
     pub async fn remote_conditions(&self) -> Vec<Condition> {
-        match self.engine.leader() {
+        let leader = self.engine.view().leader();
+        match leader {
             Some(leader) if leader != self.engine.id() => {
                 let include_followers = true;
-                self.conditions_of(leader, include_followers, self.engine.call_timeouts().details)
-                    .await
+                let timeout = self.engine.timing().calls().details;
+                self.conditions_of(leader, include_followers, timeout).await
             }
             Some(_) => self.collect_from_followers().await,
             None => self.collect_without_leader().await,
@@ -290,14 +291,14 @@ impl Health {
 
     /// Only a peer itself may know why it cannot vote. Its view of the whole cluster is left out.
     async fn collect_without_leader(&self) -> Vec<Condition> {
-        let mut found = self.collect_from(self.engine.reachable_peers()).await;
+        let mut found = self.collect_from(self.engine.connections.reachable_peers()).await;
         found.retain(|condition| !condition.member.is_empty());
         found
     }
 
     async fn collect_from(&self, online: Vec<NodeId>) -> Vec<Condition> {
         let include_followers = false;
-        let timeout = self.engine.call_timeouts().details.mul_f32(COLLECT_SHARE);
+        let timeout = self.engine.timing().calls().details.mul_f32(COLLECT_SHARE);
         let requests =
             online.into_iter().map(|id| self.conditions_of(id, include_followers, timeout));
         join_all(requests).await.concat()
@@ -305,7 +306,7 @@ impl Health {
 
     /// Asks another member for its conditions. If that fails, returns a condition that says so.
     async fn conditions_of(&self, id: NodeId, of_all: bool, timeout: Duration) -> Vec<Condition> {
-        let call = self.engine.call_peer(id, PeerRequest::Conditions { of_all });
+        let call = self.engine.peer_calls().call(id, PeerRequest::Conditions { of_all });
         if let Some(Some(PeerResponse::Conditions(json))) = within(timeout, call).await
             && let Ok(conditions) = serde_json::from_str(&json)
         {
@@ -321,7 +322,7 @@ impl Health {
 
     /// Describes the progress of the log replay, or returns `None` once it is complete.
     pub fn replay_status(&self) -> Option<String> {
-        let (applied, until) = self.engine.replay_progress()?;
+        let (applied, until) = self.engine.view().replay_progress()?;
         Some(format!(
             "starting: replayed {applied} of {until} WAL entries. Reads wait until the replay is \
              complete"
@@ -331,7 +332,7 @@ impl Health {
     /// Returns whether less than 90% of the storage quota is used. Beyond that, access tokens with
     /// restricted rights cannot add data.
     pub fn allows_restricted_writes(&self) -> bool {
-        self.engine.allows_restricted_writes()
+        quotas::allows_restricted_writes(&self.engine.view())
     }
 
     pub fn metrics(&self) -> MemberMetrics {
@@ -354,7 +355,7 @@ impl Health {
 
     /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
     pub fn has_leader(&self) -> bool {
-        self.engine.has_leader()
+        self.engine.view().has_leader()
     }
 
     /// Waits until this member has not been current for three election timeouts, as etcd does for
@@ -373,7 +374,7 @@ impl Health {
     async fn wait_stale(&self, elections: u32, checks_per_election: u32) {
         let mut stale_periods = 0;
         while stale_periods < elections * checks_per_election {
-            Timer::after(self.engine.election_timeout() / checks_per_election).await;
+            Timer::after(self.engine.timing().election / checks_per_election).await;
             if self.is_current() {
                 stale_periods = 0;
             } else {
@@ -384,7 +385,7 @@ impl Health {
 
     /// Counters of the connections to the other members, in the order of their ids.
     pub fn peer_metrics(&self) -> Vec<PeerMetrics> {
-        self.engine.peer_metrics()
+        self.engine.connections.metrics()
     }
 }
 

@@ -99,13 +99,13 @@ impl Health {
         }
 
         // A learner keeps no connections to voters, so it tries to connect when a client asks.
-        self.engine.test_voters();
+        self.engine.with_policies(|policies, view| policies.link_tester.test_voters(view));
         self.no_leader_condition()
     }
 
     /// Logs why there is no leader, if that is due. Called at each tick.
     pub(super) fn warn_without_leader(&self, now: Instant) {
-        let is_leaderless = !self.has_leader() && !self.engine.voters().is_empty();
+        let is_leaderless = !self.has_leader() && !self.engine.view().voters().is_empty();
         let is_due = self.outage.borrow_mut().is_warning_due(is_leaderless, now);
 
         // Damaged or rolled-back storage has its own reminder.
@@ -130,7 +130,7 @@ impl Health {
             let fix = "follow the advice for `data-conflict` in `solder status`";
             return Some(conditions::NO_LEADER.with(details, fix));
         }
-        if self.engine.voters().is_empty() {
+        if self.engine.view().voters().is_empty() {
             return None;
         }
         Some(self.voter_connectivity().condition())
@@ -164,17 +164,17 @@ impl Health {
     pub fn recovery_advice(&self) -> String {
         let engine = &self.engine;
         let mut logs = Vec::from_iter(engine.raft().peer_log_ends());
-        let reachable = engine.reachable_peers();
+        let reachable = engine.connections.reachable_peers();
         logs.retain(|(id, last)| reachable.contains(id) && *last > engine.raft().last());
 
         let newest = logs.into_iter().max_by_key(|&(id, last)| (last, id));
-        let name = engine.display_name(newest.map_or(engine.id(), |(id, _)| id));
+        let name = engine.view().display_name(newest.map_or(engine.id(), |(id, _)| id));
         remedy::choose(Card::Member, None, Responders::Survivor(&name)).to_string()
     }
 
     fn voter_connectivity(&self) -> VoterConnectivity {
         let engine = &self.engine;
-        let mut links = engine.peer_links();
+        let mut links = engine.connections.links();
 
         // A learner needs no connection to most voters until it loses its leader.
         if let Some(since) = self.outage.borrow().since {
@@ -185,8 +185,8 @@ impl Health {
 
         let mut reachable = Vec::new();
         let mut missing = Vec::new();
-        for id in engine.voters() {
-            let name = engine.display_name(id);
+        for id in engine.view().voters() {
+            let name = engine.view().display_name(id);
             if id == engine.id() {
                 reachable.push(name);
                 continue;
@@ -197,7 +197,7 @@ impl Health {
             };
 
             if let Some(unreachable_for) = link.unreachable_for() {
-                let details = engine.describe_unreachable(link);
+                let details = engine.view().describe_unreachable(link);
                 missing.push(MissingVoter { name, unreachable_for, details });
             } else {
                 reachable.push(name);
@@ -211,12 +211,12 @@ impl Health {
             explanation,
         });
         VoterConnectivity {
-            is_voter: engine.is_voter(engine.id()),
+            is_voter: engine.view().is_voter(engine.id()),
             reachable,
             missing,
             rolled_back,
             recovery_advice: self.recovery_advice(),
-            is_overdue: self.outage.borrow().is_overdue(engine.election_timeout()),
+            is_overdue: self.outage.borrow().is_overdue(engine.timing().election),
         }
     }
 }

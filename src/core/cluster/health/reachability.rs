@@ -21,7 +21,7 @@ impl Health {
 
         let untried = self.untried_learners();
         for id in self.expected_peers(roles) {
-            let is_reachable = id == self.engine.id() || self.engine.is_reachable(id);
+            let is_reachable = id == self.engine.id() || self.engine.connections.is_reachable(id);
             if !is_reachable && !untried.contains(&id) {
                 unreachable.push(id);
             }
@@ -35,7 +35,7 @@ impl Health {
     /// The members that this member judges by its own connections.
     fn expected_peers(&self, roles: &[MemberRole]) -> Vec<NodeId> {
         // The leader connects to all members.
-        if self.engine.is_leader() {
+        if self.engine.view().is_leader() {
             return self.engine.membership().members().collect();
         }
 
@@ -47,9 +47,9 @@ impl Health {
         }
 
         // A voter checks the other voters, and a learner checks only the leader.
-        if self.engine.is_voter(self.engine.id()) {
-            self.engine.voters()
-        } else if let Some(leader) = self.engine.leader() {
+        if self.engine.view().is_voter(self.engine.id()) {
+            self.engine.view().voters()
+        } else if let Some(leader) = self.engine.view().leader() {
             vec![leader]
         } else {
             Vec::new()
@@ -79,32 +79,33 @@ impl Health {
     /// duration. Returns `None` if the member is reachable, or if this board needs no connection to
     /// it.
     pub fn describe_unreachable(&self, id: NodeId) -> Option<String> {
-        let links = self.engine.peer_links();
+        let links = self.engine.connections.links();
         let link = links.iter().find(|link| link.id == id && link.disconnected_for.is_some())?;
 
         // Only a leader needs connections to learners.
-        let is_needed = self.engine.is_leader() || link.tried_for.is_some();
+        let is_needed = self.engine.view().is_leader() || link.tried_for.is_some();
         if !is_needed {
             return None;
         }
-        Some(self.engine.describe_unreachable(link))
+        Some(self.engine.view().describe_unreachable(link))
     }
 
     /// The members that this board refuses for their version.
     pub fn too_old_members(&self) -> Vec<NodeId> {
-        let links = self.engine.peer_links();
+        let links = self.engine.connections.links();
         links.iter().filter(|link| link.is_too_old).map(|link| link.id).collect()
     }
 
     /// The learners that a newly elected leader has not tried to connect to yet. Voters are always
     /// connected, but a leader connects to learners only after its election.
     fn untried_learners(&self) -> Vec<NodeId> {
-        if !self.engine.is_new_leader() {
+        if !self.engine.policies().autopilot.is_new_leader(&self.engine.view()) {
             return Vec::new();
         }
 
         self.engine
-            .peer_links()
+            .connections
+            .links()
             .into_iter()
             .filter(|link| link.disconnected_for.is_some() && link.tried_for.is_none())
             .map(|link| link.id)

@@ -55,14 +55,14 @@ impl RollbackLog {
     pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
         match *notice {
             Notice::StorageIsOld { by, last, votes } => {
-                log_own_rollback(&engine.display_name(by), last, votes);
+                log_own_rollback(&engine.view().display_name(by), last, votes);
             }
             Notice::StorageIsWhole { last } => {
                 self.rolled_back_since = None;
                 log::info!("this board has all data again, up to entry {last}, and can vote");
             }
             Notice::PeerIsOld { peer, acknowledged } => {
-                self.log_peer_rollback(&engine.display_name(peer), acknowledged);
+                self.log_peer_rollback(&engine.view().display_name(peer), acknowledged);
             }
             Notice::LeaderWasSilent { .. } => {}
         }
@@ -84,7 +84,7 @@ impl RollbackLog {
         }
         self.checked_at = now;
 
-        let has_leader = engine.has_leader() && engine.raft().is_leader_confirmed();
+        let has_leader = engine.view().has_leader() && engine.raft().is_leader_confirmed();
         let problem = if has_leader { None } else { explain(engine) };
         let Some(problem) = problem else {
             self.rolled_back_since = None;
@@ -145,7 +145,7 @@ pub(super) fn rolled_back_voters(engine: &Engine) -> Vec<String> {
             node.rolled_back_peers().contains(&id)
         };
         if is_rolled_back {
-            names.push(engine.display_name(id));
+            names.push(engine.view().display_name(id));
         }
     }
 
@@ -180,7 +180,7 @@ fn explain_only_voter(engine: &Engine, voter: &str) -> String {
              {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then, \
              on each other board, {}",
             remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
-            engine.rejoin_advice()
+            engine.view().rejoin_advice()
         )
     } else {
         format!(
@@ -204,7 +204,7 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
     let recovery = format!(
         "stop the other boards and {}. Then, on each other board, {}",
         remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
-        engine.rejoin_advice()
+        engine.view().rejoin_advice()
     );
 
     let needed = engine.membership().quorum_size();
@@ -233,5 +233,5 @@ fn newest_log(engine: &Engine) -> (EntryId, String) {
     }
 
     let (last, id) = newest;
-    (last, engine.display_name(id))
+    (last, engine.view().display_name(id))
 }

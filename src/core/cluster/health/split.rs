@@ -40,7 +40,7 @@ impl SplitDetector {
         let mut all = Vec::new();
 
         // Without a leader, `quorum_loss` reports the departure as the reason.
-        if engine.has_leader()
+        if engine.view().has_leader()
             && let Some(condition) = self.departure_condition(engine)
         {
             all.push(condition);
@@ -130,9 +130,9 @@ impl SplitDetector {
             return None;
         }
 
-        let name = engine.display_name(id);
+        let name = engine.view().display_name(id);
         let rejoin = format!("{} on each board of this cluster", rejoin_at(engine, &name));
-        if !engine.has_leader() {
+        if !engine.view().has_leader() {
             let details = format!(
                 "{NO_LEADER}: this cluster was replaced. {name} was {departure}, and continues \
                  without this board"
@@ -157,7 +157,7 @@ impl SplitDetector {
 /// How a board of the old cluster moves to the new cluster on the board `name`.
 fn rejoin_at<'a>(engine: &Engine, name: &'a str) -> Remedy<'a> {
     let has_invitations = engine.member_table().uses_board_keys()
-        || (engine.is_alone() && engine.options().membership.peer_network.is_some());
+        || (engine.view().is_alone() && engine.options().membership.peer_network.is_some());
     remedy::choose(Card::Member, None, Responders::Successor(name))
         .with_invitations(has_invitations)
 }

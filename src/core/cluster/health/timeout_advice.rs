@@ -59,9 +59,9 @@ impl TimeoutAdvisor {
     pub(super) fn handle_notice(&mut self, engine: &Engine, notice: &Notice) {
         let Notice::LeaderWasSilent { silent_ticks } = *notice else { return };
         let now = Instant::now();
-        self.record_gap(engine.heartbeat_interval().saturating_mul(silent_ticks), now);
+        self.record_gap(engine.timing().heartbeat.saturating_mul(silent_ticks), now);
 
-        if engine.is_leader()
+        if engine.view().is_leader()
             && let Some(advice) = self.condition(engine)
             && self.log_limit.try_acquire(now).is_some()
         {
@@ -70,7 +70,7 @@ impl TimeoutAdvisor {
     }
 
     pub(super) fn condition(&self, engine: &Engine) -> Option<Condition> {
-        self.suggest(engine.election_timeout(), Instant::now())
+        self.suggest(engine.timing().election, Instant::now())
     }
 
     fn record_gap(&mut self, length: Duration, now: Instant) {

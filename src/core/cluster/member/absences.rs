@@ -39,7 +39,7 @@ pub(super) struct Absences {
 impl Absences {
     /// Brings the leader's own list up to date. Called at each tick.
     pub(super) fn observe(&self, engine: &Engine, now: Instant) {
-        if !engine.is_leader() {
+        if !engine.view().is_leader() {
             return;
         }
 
@@ -62,7 +62,7 @@ impl Absences {
 
     /// Discards an old list, because its members may have come and gone again since.
     fn begin_update(&self, engine: &Engine, now: Instant) {
-        let grace = LivenessTimes::new(engine.election_timeout()).grace;
+        let grace = LivenessTimes::new(engine.timing().election).grace;
         if self.updated_at.replace(Some(now)).is_some_and(|at| now > at + grace) {
             self.members.take();
         }
@@ -92,7 +92,7 @@ impl Member {
         let absences = Rc::clone(&self.modules.absences);
         self.board_calls().serve_topic(TOPIC, move |()| {
             absences.observe(&engine, Instant::now());
-            ready(engine.is_leader().then(|| absences.to_list()))
+            ready(engine.view().is_leader().then(|| absences.to_list()))
         });
     }
 
@@ -110,7 +110,7 @@ impl Member {
     /// Asks the leader which members are absent. Returns false if it has not responded.
     pub(super) async fn refresh_absences(&self) -> bool {
         let absences = &self.modules.absences;
-        let Some(leader) = self.engine.leader() else { return false };
+        let Some(leader) = self.engine.view().leader() else { return false };
         if leader == self.id() {
             absences.observe(&self.engine, Instant::now());
             return true;
@@ -124,7 +124,7 @@ impl Member {
         }
 
         // If the leader takes longer, its previous response applies.
-        let timeout = self.engine.call_timeouts().details;
+        let timeout = self.engine.timing().calls().details;
         let request = Box::pin(self.board_calls().call_topic(leader, TOPIC, (), timeout));
         let Some(Ok(list)) = within(timeout, request).await else { return false };
         absences.replace(&self.engine, list, Instant::now());

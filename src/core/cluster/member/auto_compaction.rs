@@ -70,7 +70,7 @@ pub(super) async fn run(engine: &Engine) {
     let started = Instant::now();
     loop {
         let uptime = started.elapsed();
-        let due = compactor.tick(uptime, engine.revision(), engine.compacted_revision());
+        let due = compactor.tick(uptime, engine.view().revision(), engine.view().storage.compacted);
 
         if let Some(samples) = compactor.take_unsaved() {
             save_samples(engine, samples).await;
@@ -104,11 +104,11 @@ pub(super) async fn try_compact(engine: &Engine, revision: Revision) -> bool {
 
 /// Returns whether this member's setting applies: it is the leader, or the leader has no setting.
 async fn is_responsible(engine: &Engine) -> bool {
-    let Some(leader) = engine.leader() else { return false };
+    let Some(leader) = engine.view().leader() else { return false };
     if leader == engine.id() {
         return true;
     }
 
-    let response = engine.call_peer(leader, PeerRequest::HasRetention).await;
+    let response = engine.peer_calls().call(leader, PeerRequest::HasRetention).await;
     response == Some(PeerResponse::HasRetention(false))
 }

@@ -8,7 +8,8 @@
 //! This module does not interpret requests. The sender checks its client's permissions, and the
 //! target trusts the sender as it trusts every member.
 //!
-//! Other parts of a board can serve a *topic*.
+//! Any part of a board can serve a *topic*. Every new call between members is a topic, because a
+//! member that does not know it responds with `BoardCallError::Unsupported`.
 //!
 //! ```text
 //!   {"topic":"reports","request":...}  -->  {"response":...}
@@ -117,11 +118,13 @@ impl BoardCallHandle<'_> {
 
         while let Some(leader) = forwarder(engine, target) {
             // The leader gives up earlier than the sender, so that its error still arrives.
-            let margin = engine.call_timeouts().round_trip;
+            let margin = engine.timing().calls().round_trip;
             let forward_timeout = remaining().saturating_sub(margin).max(remaining() / 2);
             let request = request(target, body.clone(), forward_timeout);
-            let response = async { Some(engine.call_peer_without_timeout(leader, request).await) };
-            let replaced = returning(engine.wait_until(|| engine.leader() != Some(leader)), None);
+            let response =
+                async { Some(engine.peer_calls().call_without_timeout(leader, request).await) };
+            let replaced =
+                returning(engine.wait_until(|| engine.view().leader() != Some(leader)), None);
 
             match within(remaining(), or(response, replaced)).await {
                 Some(Some(PeerResponse::BoardCall(result))) => return result,
@@ -147,7 +150,8 @@ impl BoardCallHandle<'_> {
         }
 
         let response = async {
-            match engine.call_peer_without_timeout(target, request(target, body, timeout)).await {
+            let request = request(target, body, timeout);
+            match engine.peer_calls().call_without_timeout(target, request).await {
                 PeerResponse::BoardCall(result) => result,
                 _ => Err(BoardCallError::Unsupported),
             }
@@ -175,10 +179,10 @@ fn request(target: NodeId, body: String, timeout: Duration) -> PeerRequest {
 
 /// Returns the leader if it should forward requests to `target`.
 fn forwarder(engine: &Engine, target: NodeId) -> Option<NodeId> {
-    if target == engine.id() || engine.is_reachable(target) {
+    if target == engine.id() || engine.connections.is_reachable(target) {
         return None;
     }
-    engine.leader().filter(|&leader| leader != engine.id() && leader != target)
+    engine.view().leader().filter(|&leader| leader != engine.id() && leader != target)
 }
 
 /// Waits until the connection to `target` has been down or unresponsive for too long. That
@@ -187,18 +191,19 @@ async fn wait_unreachable(engine: &Engine, target: NodeId) -> BoardCallError {
     let started = Instant::now();
     loop {
         Timer::after(CHECK_INTERVAL).await;
-        if engine.has_storage_failed() {
-            let reason = format!("from {}, whose storage has failed", engine.name());
+        if engine.view().has_storage_failed() {
+            let reason = format!("from {}, whose storage has failed", engine.view().name());
             return BoardCallError::Unreachable(reason);
         }
-        let Some(link) = engine.peer_links().into_iter().find(|link| link.id == target) else {
+        let Some(link) = engine.connections.links().into_iter().find(|link| link.id == target)
+        else {
             return BoardCallError::UnknownMember;
         };
         let Some(disconnected_for) = link.disconnected_for else { continue };
 
         let tried_for = link.tried_for.unwrap_or(disconnected_for.min(started.elapsed()));
-        if tried_for >= engine.call_timeouts().connect {
-            return BoardCallError::Unreachable(engine.describe_unreachable(&link));
+        if tried_for >= engine.timing().calls().connect {
+            return BoardCallError::Unreachable(engine.view().describe_unreachable(&link));
         }
     }
 }

@@ -66,7 +66,7 @@ impl Cluster {
 
     /// A counter that increases each time this member starts.
     pub fn start_number(&self) -> u64 {
-        self.member.engine.identity().starts.last().number
+        self.member.engine.start_number
     }
 
     /// The random ID of this member's data directory.
@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     pub fn applied_index(&self) -> u64 {
-        self.member.engine.applied_index().0
+        self.member.engine.view().applied_index().0
     }
 
     /// Returns whether the entry at `index`, which this member has once applied, was missing when
@@ -95,7 +95,8 @@ impl Cluster {
     pub fn has_lost_entry(&self, index: u64) -> bool {
         let engine = &self.member.engine;
         let is_sole_voter = engine.membership().voters.iter().eq([&engine.id()]);
-        is_sole_voter && !engine.has_storage_failed() && index >= engine.first_new_index().0
+        let is_new = index >= engine.view().storage.progress.replay_until.0;
+        is_sole_voter && !engine.view().has_storage_failed() && is_new
     }
 
     /// Returns whether this member's storage has damage that is not repaired yet.
@@ -125,15 +126,16 @@ impl Cluster {
         let engine = &self.member.engine;
         let is_listed =
             || engine.member_table().row(engine.id()).is_some_and(|row| row.has_served());
-        if is_listed() || engine.is_alone() {
+        if is_listed() || engine.view().is_alone() {
             return;
         }
 
         // The engine would propose this only at its next tick, which also retries after a failure.
-        if let Some(update) = engine.next_member_update() {
+        let update = engine.policies().publisher.next_member_update(&engine.view());
+        if let Some(update) = update {
             let _ = engine.propose(&update).await;
         }
-        engine.wait_with_timeout(engine.request_timeout(), is_listed).await;
+        engine.wait_with_timeout(engine.timing().request_timeout, is_listed).await;
     }
 
     pub fn name(&self) -> String {
@@ -148,7 +150,7 @@ impl Cluster {
     /// `startup::board_name`.
     pub fn host_alias(&self) -> Option<String> {
         let engine = &self.member.engine;
-        let saved = engine.saved_identity(|identity| identity.host_name.clone())?;
+        let saved = engine.identity().host_name.clone()?;
         let current = engine.options().naming.host_name.clone()?;
         if current == saved { None } else { Some(current) }
     }
@@ -156,7 +158,7 @@ impl Cluster {
     /// The board's previous name, if its device keys may not have been moved to the new name yet.
     /// The value survives restarts until `forget_former_name` is called.
     pub fn former_name(&self) -> Option<String> {
-        self.member.engine.saved_identity(|identity| identity.former_name.clone())
+        self.member.engine.identity().former_name.clone()
     }
 
     /// Call this once the board's device keys have been moved to its current name.
@@ -216,7 +218,8 @@ impl Cluster {
     /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader
     /// (`had_leader` is false).
     pub async fn wait_leader_changed(&self, had_leader: bool) {
-        self.member.engine.wait_until(|| self.member.engine.has_leader() != had_leader).await;
+        let engine = &self.member.engine;
+        engine.wait_until(|| engine.view().has_leader() != had_leader).await;
     }
 
     /// Returns whether this member receives and applies the cluster's changes. Knowing a leader is
@@ -226,7 +229,7 @@ impl Cluster {
     }
 
     pub fn is_disk_hung(&self) -> bool {
-        self.member.engine.disk_hung_since().is_some()
+        self.member.engine.policies().hung_disk.since().is_some()
     }
 
     pub fn has_storage_failed(&self) -> bool {
@@ -274,7 +277,7 @@ impl Cluster {
 
     /// Returns whether another member has different committed entries.
     pub fn has_history_conflict(&self) -> bool {
-        self.member.engine.has_history_conflict()
+        self.member.engine.policies().conflicts.has_history_conflict(&self.member.engine.view())
     }
 
     /// Waits until `has_history_conflict` differs from `known`.
@@ -284,7 +287,7 @@ impl Cluster {
 
     /// The most severe alarm that this member has applied.
     pub fn alarm(&self) -> Option<AlarmKind> {
-        self.member.engine.worst_alarm()
+        self.member.engine.policies().alarms.worst()
     }
 
     /// Waits until `alarm` differs from `known`.
@@ -309,12 +312,12 @@ impl Cluster {
 
     /// Reads from the local store, including keys that are hidden from clients.
     pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
-        self.member.engine.read_hidden(range).await
+        self.member.engine.internal_keys().read(range).await
     }
 
     /// The newest revision that this member has applied.
     pub fn revision(&self) -> Revision {
-        self.member.engine.revision()
+        self.member.engine.view().revision()
     }
 
     /// Passes each key of a visible or hidden range to `visit`, so the range may have any size.
@@ -326,7 +329,7 @@ impl Cluster {
         revision: Revision,
         visit: &mut dyn FnMut(RecordRef<'_>),
     ) -> Result<Revision, Error> {
-        let mut reader = self.member.engine.local_range_with_hidden(range, revision).await?;
+        let mut reader = self.member.engine.internal_keys().local_range(range, revision).await?;
         let read_at = if revision == Revision(0) { reader.revision() } else { revision };
 
         loop {
@@ -364,7 +367,7 @@ impl Cluster {
 
         for range in ranges {
             let (rows, current) =
-                self.member.engine.read_hidden_at(range.clone(), revision).await?;
+                self.member.engine.internal_keys().read_at(range.clone(), revision).await?;
             all_rows.extend(rows);
             if revision == newest {
                 revision = current;
@@ -385,7 +388,7 @@ impl Cluster {
 
     /// Applies the operations atomically. They may change keys that are hidden from clients.
     pub async fn write_hidden(&self, operations: Vec<TxnOp>) -> Result<(), Error> {
-        self.member.engine.internal_write(operations).await
+        self.member.engine.internal_keys().write(operations).await
     }
 
     /// Waits until the entries that were known to be committed at startup are applied.
@@ -395,7 +398,7 @@ impl Cluster {
 
     /// Checks the whole local store now. If it is damaged, this fails and starts the repair.
     pub async fn verify_store(&self) -> Result<(), Error> {
-        self.member.engine.check_store(CheckSource::Cache).await
+        self.member.engine.checks().check_store(CheckSource::Cache).await
     }
 
     pub async fn read_barrier(&self) -> Result<(), Error> {
@@ -447,7 +450,7 @@ impl Cluster {
 
     /// Asks the leader whether a lease has at least a second left.
     pub async fn is_lease_alive(&self, lease: LeaseId) -> Result<bool, Error> {
-        Ok(self.member.engine.lease_remaining_s(lease).await? > 0)
+        Ok(self.member.engine.leases().remaining_s(lease).await? > 0)
     }
 
     /// Renews `lease`, or grants a new lease if it is `None`. An expired lease is not replaced: the

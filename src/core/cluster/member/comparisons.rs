@@ -11,6 +11,7 @@
 //! disappears before the next check, and it spreads if the member is sending a copy of its store at
 //! that moment. Only a comparison finds it.
 
+use std::cell::Ref;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,8 @@ use solder_mvcc::store::CheckSource;
 use solder_replica::comparison::Report;
 
 use super::{BoardCallError, Member};
-use crate::engine::DataStatement;
+use crate::engine::policy::conflicts::Conflicts;
+use crate::engine::{DataStatement, Engine};
 
 const TOPIC: &str = "compare";
 
@@ -47,20 +49,20 @@ impl Member {
             async move {
                 if let Some(report) = &statement.report {
                     // A member that is behind waits briefly for the sender's entries.
-                    let timeout = engine.call_timeouts().round_trip / 2;
-                    let has_applied = || engine.applied_index() >= report.applied();
+                    let timeout = engine.timing().calls().round_trip / 2;
+                    let has_applied = || engine.view().applied_index() >= report.applied();
                     engine.wait_with_timeout(timeout, has_applied).await;
                 }
-                engine.receive_statement(statement);
-                Some(engine.data_statement())
+                receive_statement(&engine, statement);
+                Some(conflicts(&engine).own_statement(&engine.view()))
             }
         });
     }
 
     /// Returns the other member's applied index, or `None` if it has nothing to compare.
     async fn compare_with(&self, id: NodeId) -> Result<Option<Index>, BoardCallError> {
-        let own = self.engine.data_statement();
-        let timeout = self.engine.call_timeouts().board_call;
+        let own = conflicts(&self.engine).own_statement(&self.engine.view());
+        let timeout = self.engine.timing().calls().board_call;
         let call = self.board_calls().call_topic::<DataStatement>(id, TOPIC, own, timeout);
         let statement = match call.await {
             Err(BoardCallError::Unsupported) => return Ok(None),
@@ -68,7 +70,7 @@ impl Member {
         };
 
         let applied = statement.report.as_ref().map(Report::applied);
-        self.engine.receive_statement(statement);
+        receive_statement(&self.engine, statement);
         Ok(applied)
     }
 
@@ -83,13 +85,13 @@ impl Member {
         let mut compared = None;
         loop {
             let find_leader = || {
-                let has_news = compared != Some(engine.checksums_version());
-                engine.leader().filter(|id| has_news && *id != self.id())
+                let has_new_checksums = compared != Some(conflicts(engine).checksums_version());
+                engine.view().leader().filter(|id| has_new_checksums && *id != self.id())
             };
             let leader = engine.find_on_ticks(find_leader).await;
 
-            let version = engine.checksums_version();
-            let own_index = engine.comparison().report().applied();
+            let version = conflicts(engine).checksums_version();
+            let own_index = conflicts(engine).comparison().report().applied();
             if let Ok(applied) = self.compare_with(leader).await
                 && applied.is_none_or(|index| index >= own_index)
             {
@@ -102,25 +104,27 @@ impl Member {
     /// Keeps asking the members that differ, to learn of their repair, and others during a dispute.
     async fn pursue_mismatches(&self) {
         let engine = &self.engine;
-        let has_dissenter = || engine.comparison().dissenters().next().is_some();
+        let disputed_since = || conflicts(engine).disputed_since();
+        let has_dissenter = || conflicts(engine).comparison().dissenters().next().is_some();
         loop {
-            engine.wait_on_ticks(|| engine.disputed_since().is_some() || has_dissenter()).await;
+            engine.wait_on_ticks(|| disputed_since().is_some() || has_dissenter()).await;
 
-            let disputed_since = engine.disputed_since();
-            let mut asked = BTreeSet::from_iter(sample(engine.comparison().dissenters()));
-            if disputed_since.is_some() {
-                asked.extend(engine.voters());
+            let is_disputed = disputed_since().is_some();
+            let mut asked =
+                BTreeSet::from_iter(sample(conflicts(engine).comparison().dissenters()));
+            if is_disputed {
+                asked.extend(engine.view().voters());
                 asked.extend(sample(engine.membership().learners.iter().copied()));
-                asked.extend(sample(engine.lasting_conflicts().into_keys()));
+                asked.extend(sample(conflicts(engine).lasting(&engine.view()).into_keys()));
                 asked.remove(&self.id());
             }
             join_all(asked.into_iter().map(|id| self.compare_with(id))).await;
-            if disputed_since.is_some() {
+            if is_disputed {
                 engine.act_on_verdict();
             }
 
             let interval = self.comparison_interval();
-            let is_new = engine.disputed_since().is_some() && !engine.is_in_conflict();
+            let is_new = disputed_since().is_some() && !conflicts(engine).is_in_conflict();
             self.pause_on_ticks(if is_new { NEW_DISPUTE_INTERVAL } else { interval }).await;
         }
     }
@@ -129,9 +133,9 @@ impl Member {
     async fn check_after_mismatches(&self) {
         let engine = &self.engine;
         loop {
-            engine.wait_on_ticks(|| engine.comparison().needs_check()).await;
-            match engine.check_store(CheckSource::Cache).await {
-                Ok(()) => engine.record_passed_check(),
+            engine.wait_on_ticks(|| conflicts(engine).comparison().needs_check()).await;
+            match engine.checks().check_store(CheckSource::Cache).await {
+                Ok(()) => engine.policies_mut().conflicts.record_passed_check(),
                 Err(_) => self.pause_on_ticks(INTERVAL_MIN).await,
             }
         }
@@ -151,35 +155,45 @@ impl Member {
     /// See `Cluster::confirm_results`.
     pub(super) async fn confirm_results(&self) -> Result<(), Error> {
         let engine = &self.engine;
-        let index = engine.applied_index();
-        let leader = engine.leader().ok_or(Error::NoLeader)?;
+        let index = engine.view().applied_index();
+        let leader = engine.view().leader().ok_or(Error::NoLeader)?;
 
         if leader == self.id() {
             let is_witness = |id: &NodeId| *id != leader && engine.raft().is_responsive(*id);
             let followers = sample(engine.membership().members().filter(is_witness));
             let all = join_all(followers.into_iter().map(|id| self.compare_through(id, index)));
-            let first = engine.wait_until(|| engine.comparison().is_confirmed(index));
-            within(engine.call_timeouts().round_trip, or(returning(all, ()), first)).await;
+            let first = engine.wait_until(|| conflicts(engine).comparison().is_confirmed(index));
+            within(engine.timing().calls().round_trip, or(returning(all, ()), first)).await;
         } else {
-            let timeout = engine.call_timeouts().board_call;
+            let timeout = engine.timing().calls().board_call;
             let result = within(timeout, self.compare_through(leader, index)).await;
             result.and_then(Result::ok).ok_or(Error::Timeout)?;
         }
-        engine.check_trusted()
+
+        engine.check_intact()?;
+        if conflicts(engine).is_trusted(&engine.view()) { Ok(()) } else { Err(Error::NotReady) }
     }
 
     /// Compares until the entry `index` is covered, unless the other member cannot keep up.
     async fn compare_through(&self, id: NodeId, index: Index) -> Result<(), BoardCallError> {
         loop {
             let applied = self.compare_with(id).await?;
-            let is_covered = self.engine.comparison().is_confirmed(index)
-                || self.engine.comparison().dissenters().any(|dissenter| dissenter == id);
+            let differs = || conflicts(&self.engine).comparison().dissenters().any(|it| it == id);
+            let is_covered = conflicts(&self.engine).comparison().is_confirmed(index) || differs();
             if is_covered || applied.is_none_or(|applied| applied < index) {
                 return Ok(());
             }
             Timer::after(CONFIRM_RETRY_DELAY).await;
         }
     }
+}
+
+fn conflicts(engine: &Engine) -> Ref<'_, Conflicts> {
+    Ref::map(engine.policies(), |policies| &policies.conflicts)
+}
+
+fn receive_statement(engine: &Engine, statement: DataStatement) {
+    engine.with_policies(|policies, view| policies.conflicts.receive_statement(view, statement));
 }
 
 /// Chooses at random, so that offline members cannot block a verdict.

@@ -31,7 +31,8 @@ impl Member {
     pub(super) fn serve_client_writes(&self) {
         let engine = self.engine.clone();
         self.board_calls().serve_topic(TOPIC, move |(): ()| {
-            let listing: Listing = engine.request_own_writes();
+            let listing: Listing =
+                engine.with_policies(|policies, view| policies.conflicts.request_own_writes(view));
             async move { Some(listing) }
         });
     }
@@ -42,11 +43,12 @@ impl Member {
 
     async fn save_conflicts(&self) {
         let engine = &self.engine;
-        let mut saved = engine.lasting_conflicts();
+        let lasting = || engine.policies().conflicts.lasting(&engine.view());
+        let mut saved = lasting();
         loop {
-            engine.wait_on_ticks(|| engine.lasting_conflicts() != saved).await;
+            engine.wait_on_ticks(|| lasting() != saved).await;
 
-            let conflicts = engine.lasting_conflicts();
+            let conflicts = lasting();
             let file = CONFLICTS.file(&engine.options().data_dir);
             let list = Vec::from_iter(conflicts.clone());
             let write = move || if list.is_empty() { file.remove() } else { file.store(&list) };
@@ -60,11 +62,14 @@ impl Member {
 
     async fn collect_client_writes(&self) {
         let engine = &self.engine;
+        let unlisted = || engine.policies().conflicts.unlisted_copies(&engine.view());
         loop {
-            engine.wait_on_ticks(|| !engine.unlisted_copies().is_empty()).await;
+            engine.wait_on_ticks(|| !unlisted().is_empty()).await;
 
-            engine.set_hides_keys(self.auth().has_client_tokens());
-            join_all(engine.unlisted_copies().into_iter().map(|id| self.list_copy(id))).await;
+            let hides_keys = self.auth().has_client_tokens();
+            engine.policies_mut().conflicts.set_hides_keys(hides_keys);
+
+            join_all(unlisted().into_iter().map(|id| self.list_copy(id))).await;
             Timer::after(RETRY_DELAY).await;
         }
     }
@@ -74,19 +79,21 @@ impl Member {
         let listing = if id == self.id() {
             self.list_own_writes().await.ok().flatten()
         } else {
-            let timeout = self.engine.request_timeout();
+            let timeout = self.engine.timing().request_timeout;
             self.board_calls().call_topic::<Listing>(id, TOPIC, (), timeout).await.ok().flatten()
         };
 
         if let Some((revision, writes)) = listing {
-            self.engine.record_writes(id, revision, writes);
+            self.engine.with_policies(|policies, view| {
+                policies.conflicts.record_writes(view, id, revision, writes)
+            });
         }
     }
 
     async fn list_own_writes(&self) -> Result<Listing, Error> {
         let engine = &self.engine;
-        let Some(revision) = engine.recoverable_revision() else { return Ok(None) };
-        let unapplied = engine.raft().entries_after(engine.applied_index());
+        let Some(revision) = engine.view().recoverable_revision() else { return Ok(None) };
+        let unapplied = engine.raft().entries_after(engine.view().applied_index());
         let auth_revision = engine.member_table().users.revision;
         let mut collector =
             WriteCollector::new(engine.options().recovery.device_keys, auth_revision);

@@ -25,7 +25,7 @@ impl Member {
             certificates: Rc::downgrade(&self.modules.certificates),
         });
         // Without the transport, no requests can arrive.
-        let _ = self.engine.with_peers(|peers| peers.set_credential_source(source));
+        let _ = self.engine.connections.with_peers(|peers| peers.set_credential_source(source));
     }
 }
 
@@ -44,7 +44,7 @@ async fn read(engine: &Rc<Engine>) -> Result<StoredCredentials, Error> {
     engine.check_intact()?;
     let last = engine.raft().last().index;
     engine
-        .wait_with_timeout(engine.call_timeouts().quorum, || engine.applied_index() >= last)
+        .wait_with_timeout(engine.timing().calls().quorum, || engine.view().applied_index() >= last)
         .await;
 
     let read_state = move |thread: &mut StoreThread| {
@@ -65,7 +65,7 @@ async fn read(engine: &Rc<Engine>) -> Result<StoredCredentials, Error> {
     let revision = credentials.revision;
     for prefix in [ACCESS_PREFIX, INVITATION_PREFIX] {
         let (rows, _) =
-            engine.read_hidden_at(KeyRange::prefix(prefix.as_bytes()), revision).await?;
+            engine.internal_keys().read_at(KeyRange::prefix(prefix.as_bytes()), revision).await?;
         credentials.keys.extend(rows.into_iter().map(|row| (row.key, row.value, row.lease)));
     }
     Ok(credentials)

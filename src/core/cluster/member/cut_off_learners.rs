@@ -20,6 +20,7 @@ use solder_replica::{PeerRequest, PeerResponse};
 
 use super::Member;
 use crate::engine::Engine;
+use crate::engine::policy::links::handover::can_lead;
 
 const TOPIC: &str = "links";
 
@@ -57,21 +58,25 @@ impl Member {
 
     async fn find_hub(&self) -> Option<Hub> {
         let engine = &self.engine;
-        if !engine.is_leader() {
+        if !engine.view().is_leader() {
             return None;
         }
 
         let connected = connected_peers(engine);
         let is_missing = |id: &NodeId| {
-            engine.is_learner(*id) && !connected.contains(id) && !engine.raft().is_responsive(*id)
+            engine.view().is_learner(*id)
+                && !connected.contains(id)
+                && !engine.raft().is_responsive(*id)
         };
         if !engine.membership().members().any(|id| is_missing(&id)) {
             return None;
         }
 
-        let timeout = engine.call_timeouts().board_call;
-        let voters = Vec::from_iter(connected.iter().copied().filter(|id| engine.is_voter(*id)));
-        for &voter in voters.iter().filter(|id| engine.can_lead(**id)) {
+        let timeout = engine.timing().calls().board_call;
+        let voters =
+            Vec::from_iter(connected.iter().copied().filter(|id| engine.view().is_voter(*id)));
+        let is_eligible = |id: &&NodeId| can_lead(&engine.view(), &engine.policies().alarms, **id);
+        for &voter in voters.iter().filter(is_eligible) {
             let response = self.board_calls().call_topic(voter, TOPIC, (), timeout).await;
             let links: Vec<NodeId> = response.unwrap_or_default();
 
@@ -89,19 +94,19 @@ impl Member {
 
 /// Has the voter forward a request, because a board that has lost power may still look connected.
 async fn responds_through(engine: &Engine, voter: NodeId, learner: NodeId) -> bool {
-    let timeout = engine.call_timeouts().board_call;
+    let timeout = engine.timing().calls().board_call;
     let request = PeerRequest::BoardCall {
         target: learner,
         timeout_ms: timeout.as_millis() as u32,
         body: json!({ "topic": TOPIC, "request": null }).to_string(),
     };
 
-    let response = within(timeout, engine.call_peer_without_timeout(voter, request)).await;
+    let response = within(timeout, engine.peer_calls().call_without_timeout(voter, request)).await;
     matches!(response, Some(PeerResponse::BoardCall(Ok(_))))
 }
 
 /// The members that are connected to this member, and respond.
 fn connected_peers(engine: &Engine) -> Vec<NodeId> {
-    let links = engine.peer_links();
+    let links = engine.connections.links();
     links.iter().filter(|link| link.disconnected_for.is_none()).map(|link| link.id).collect()
 }

@@ -45,7 +45,7 @@ impl Member {
     pub(super) async fn recover_from_full_map(&self) {
         let mut last_attempt = None;
         loop {
-            self.engine.wait_on_ticks(|| self.engine.is_map_full()).await;
+            self.engine.wait_on_ticks(|| self.engine.view().is_map_full()).await;
 
             if let Some(store_bytes) = self.leader_size_if_it_fits().await
                 && let Some(attempt) = Attempt::next(last_attempt, store_bytes, Instant::now())
@@ -54,12 +54,12 @@ impl Member {
                 last_attempt = Some(attempt);
                 self.engine.request_fresh_copy();
             }
-            Timer::after(self.engine.election_timeout()).await;
+            Timer::after(self.engine.timing().election).await;
         }
     }
 
     async fn leader_size_if_it_fits(&self) -> Option<u64> {
-        let leader = self.engine.leader().filter(|leader| *leader != self.id())?;
+        let leader = self.engine.view().leader().filter(|leader| *leader != self.id())?;
         let store_bytes = self.fetch_store_report(leader).await.ok()?.used_bytes;
 
         let limits = StoreLimits::new(&self.engine.options().storage);

@@ -61,7 +61,7 @@ impl Member {
             keys_only: true,
             ..RangeRequest::default()
         };
-        let mut reader = self.engine.range_with_hidden(request).await?;
+        let mut reader = self.engine.internal_keys().range(request).await?;
         let slice = reader.next().await?;
         Ok(slice.rows.iter().next().is_none())
     }

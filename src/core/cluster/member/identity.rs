@@ -6,7 +6,7 @@ use super::Member;
 
 impl Member {
     pub fn name(&self) -> String {
-        self.engine.name()
+        self.engine.view().name()
     }
 
     /// This board's name and client URLs, both as configured and as published.
@@ -16,7 +16,7 @@ impl Member {
         let mut all = vec![self.name(), published.name];
         all.extend(published.client_urls);
         all.extend_from_slice(&self.engine.options().client_urls);
-        all.extend_from_slice(&self.engine.current_options().client_urls);
+        all.extend_from_slice(self.engine.policies().publisher.client_urls());
         all
     }
 
@@ -27,7 +27,7 @@ impl Member {
 
     /// Returns whether this member is a learner.
     pub fn is_learner(&self) -> bool {
-        self.engine.is_learner(self.engine.id())
+        self.engine.view().is_learner(self.engine.id())
     }
 
     /// Returns whether this member is a learner that rejects client requests, as etcd's learners

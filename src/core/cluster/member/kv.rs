@@ -12,6 +12,8 @@ use solder_base::types::{
 use solder_mvcc::store::{RangeCursor, RangeSlice, RevRecord};
 
 use super::{Applied, Member, RangeReader, WatchStream};
+use crate::engine::requests::range::{range_at, record_at, small_ranges_at};
+use crate::engine::requests::serializable_txn::serializable_txn;
 use crate::threads::store_thread::StoreThread;
 
 /// How often to check whether compacted history is removed.
@@ -33,17 +35,18 @@ pub struct Header {
 
 impl Member {
     pub fn header(&self) -> Header {
+        let view = self.engine.view();
         Header {
-            cluster: self.engine.identity().cluster,
-            member: self.id(),
-            revision: self.engine.revision(),
-            term: self.engine.raft().term(),
+            cluster: view.identity.cluster,
+            member: view.id(),
+            revision: view.revision(),
+            term: view.node().term(),
         }
     }
 
     /// How long ago a revision was created, or `None` if this member did not observe it.
     pub fn revision_age(&self, revision: Revision) -> Option<Duration> {
-        self.engine.revision_age(revision)
+        self.engine.with_policies(|policies, view| policies.revision_times.age(view, revision))
     }
 
     /// Proposes a command with this handle's authorization.
@@ -73,7 +76,7 @@ impl Member {
     /// Changes users or roles.
     pub async fn change_users(&self, change: AuthChange) -> Result<(), Error> {
         let command = Command::Auth(change);
-        let is_supported = || self.engine.is_supported_by_all(&command);
+        let is_supported = || self.engine.view().is_supported_by_all(&command);
         self.engine.wait_with_timeout(LEVEL_TIMEOUT, is_supported).await;
 
         self.propose_as_client(&command).await?;
@@ -98,13 +101,13 @@ impl Member {
     /// Runs a transaction on the local store, whose data may be stale. Every operation must be a
     /// range.
     pub async fn serializable_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
-        self.engine.serializable_txn(txn).await
+        serializable_txn(&self.engine, txn).await
     }
 
     /// Reads a range that a command's outcome refers to. Call it while the command's `Applied`
     /// exists, which keeps that history from being removed.
     pub async fn range_at(&self, at: RangeAt) -> Result<RangeReader, Error> {
-        self.engine.range_at(at).await
+        range_at(&self.engine, at).await
     }
 
     /// Like `range_at`, for several small ranges. Returns one complete slice for each, and their
@@ -113,13 +116,13 @@ impl Member {
         &self,
         ranges: &[&RangeAt],
     ) -> Result<Option<(Vec<RangeSlice>, Option<BudgetPermit>)>, Error> {
-        self.engine.small_ranges_at(ranges).await
+        small_ranges_at(&self.engine, ranges).await
     }
 
     /// Like `range_at`, for the record at exactly `at`. A large record is returned with its
     /// reservation from the memory budget.
     pub async fn record(&self, at: KeyRev) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
-        self.engine.record(at).await
+        record_at(&self.engine, at).await
     }
 
     /// Opens a stream for the watches of one connection.

@@ -30,7 +30,7 @@ pub struct LeaseHandle<'a> {
 impl LeaseHandle<'_> {
     /// Grants a lease, with a random id if `id` is 0. Returns the id and the granted TTL.
     pub async fn grant(self, id: LeaseId, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
-        let ttl_s = self.member.engine.granted_ttl_s(ttl_s);
+        let ttl_s = self.member.engine.leases().granted_ttl_s(ttl_s);
         let is_random = id.is_none();
 
         loop {
@@ -68,7 +68,7 @@ impl LeaseHandle<'_> {
         let hidden = self.member.hidden_among(ids.to_vec()).await?;
         let ids: Vec<LeaseId> =
             ids.iter().map(|id| if hidden.contains(id) { LeaseId::NONE } else { *id }).collect();
-        self.member.engine.renew_leases(&ids).await
+        self.member.engine.leases().renew_all(&ids).await
     }
 
     /// Returns `None` if the lease does not exist.
@@ -80,13 +80,13 @@ impl LeaseHandle<'_> {
         if self.member.hidden_among(vec![id]).await?.contains(&id) {
             return Ok(None);
         }
-        let Some((ttl_s, granted_ttl_s)) = self.member.engine.lease_time_left(id).await? else {
+        let Some((ttl_s, granted_ttl_s)) = self.member.engine.leases().time_left(id).await? else {
             return Ok(None);
         };
 
         // The leader reads the keys from its own store. Any other member first waits until it is up
         // to date.
-        let serializable = self.member.engine.is_leader();
+        let serializable = self.member.engine.view().is_leader();
         let keys = if with_keys { self.read_keys(id, serializable).await? } else { Vec::new() };
         Ok(Some(TimeToLive { ttl_s, granted_ttl_s, keys }))
     }
@@ -116,7 +116,7 @@ impl LeaseHandle<'_> {
     pub async fn list(self) -> Result<Vec<LeaseId>, Error> {
         // Read the ids first, so that the lease of a concurrently written hidden key is not
         // mistaken for a client's.
-        let all = self.member.engine.lease_ids();
+        let all = self.member.engine.leases().ids();
         let hidden = self.member.hidden_leases().await?;
         Ok(all.into_iter().filter(|id| !hidden.contains(id)).collect())
     }

@@ -54,7 +54,7 @@ impl MaintenanceHandle<'_> {
 
     /// The hash of all keys at `revision`, or at the current revision if it is 0.
     pub async fn hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
-        self.member.engine.hash_kv(revision).await
+        self.member.engine.checks().hash_kv(revision).await
     }
 
     /// Checks whether `proof` was made with this cluster's CA key (`CaBackup::proof`). Returns
@@ -87,17 +87,17 @@ impl MaintenanceHandle<'_> {
 
     pub async fn alarms(self) -> Result<Vec<(NodeId, AlarmKind)>, Error> {
         self.member.read_barrier().await?;
-        Ok(self.member.engine.active_alarms())
+        Ok(self.member.engine.policies().alarms.active(&self.member.engine.view()))
     }
 
     /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this
     /// member is the leader.
     pub async fn transfer_leadership(self, to: NodeId) -> Result<(), Error> {
         let engine = &self.member.engine;
-        if !engine.is_leader() {
+        if !engine.view().is_leader() {
             return Err(Error::NotLeader);
         }
-        if !engine.is_voter(to) {
+        if !engine.view().is_voter(to) {
             return Err(Error::BadLeaderTransferee);
         }
         if to == engine.id() {
@@ -108,8 +108,8 @@ impl MaintenanceHandle<'_> {
 
         // The transfer ends after one election timeout. Another election may follow, which any
         // member can win.
-        let timeout = 2 * engine.election_timeout();
-        let elected = engine.wait_until(|| engine.leader() == Some(to));
+        let timeout = 2 * engine.timing().election;
+        let elected = engine.wait_until(|| engine.view().leader() == Some(to));
         within(timeout, elected).await.ok_or(Error::TransferTimeout)
     }
 
@@ -127,10 +127,10 @@ impl MaintenanceHandle<'_> {
             quota_bytes: metrics.quota_bytes,
             leader: node.leader(),
             raft_index: node.commit().0,
-            applied_index: engine.applied_index().0,
+            applied_index: engine.view().applied_index().0,
             term: node.term(),
             is_learner: self.member.is_learner(),
-            alarms: engine.active_alarms(),
+            alarms: engine.policies().alarms.active(&engine.view()),
         }
     }
 }

@@ -121,7 +121,7 @@ impl Member {
 
     /// How long to wait for other members.
     pub fn call_timeouts(&self) -> CallTimeouts {
-        self.engine.call_timeouts()
+        self.engine.timing().calls()
     }
 
     /// Lease requests.
@@ -160,9 +160,8 @@ impl Member {
     /// Waits until this member can serve.
     pub async fn ready(&self) {
         while self.read_barrier().await.is_err() {
-            self.engine
-                .wait_until(|| self.engine.has_leader() && !self.engine.is_repairing())
-                .await;
+            let view = || self.engine.view();
+            self.engine.wait_until(|| view().has_leader() && !view().is_repairing()).await;
         }
     }
 

@@ -110,10 +110,10 @@ async fn renew_or_grant(
     if let Some(held) = held {
         // Unlike a client's renewal, this does not wait for the local store, which a slow SD card
         // can block for seconds. The engine repeats the request if it gets no response.
-        member.engine.renew_lease(held.id).await?.ok_or(Error::LeaseNotFound)?;
+        member.engine.leases().renew(held.id).await?.ok_or(Error::LeaseNotFound)?;
 
         // During an alarm, the keys could not be moved to another lease.
-        if held.ttl == ttl || member.engine.worst_alarm().is_some() {
+        if held.ttl == ttl || member.engine.policies().alarms.worst().is_some() {
             return Ok(held);
         }
     }

@@ -13,6 +13,7 @@ use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, Error, N
 use super::auto_compaction::try_compact;
 use crate::board::options::QuotaRecovery;
 use crate::engine::Engine;
+use crate::engine::policy::quotas;
 
 /// Never returns.
 pub(super) async fn run(engine: &Engine) {
@@ -22,12 +23,12 @@ pub(super) async fn run(engine: &Engine) {
     }
 
     loop {
-        let member = engine.wait_for_quota_alarm().await;
-        while engine.has_no_space_alarm(member) {
+        let member = engine.find_on_ticks(|| find_quota_alarm(engine)).await;
+        while has_alarm(engine, member) {
             if let Err(error) = try_recover(engine, member, recovery).await {
                 log::debug!("cannot clear the NOSPACE alarm, and will retry: {error}");
             }
-            Timer::after(engine.heartbeat_interval()).await;
+            Timer::after(engine.timing().heartbeat).await;
         }
     }
 }
@@ -39,25 +40,39 @@ async fn try_recover(
     recovery: QuotaRecovery,
 ) -> Result<(), Error> {
     // The wait also lets reads and watchers get past the revision before it is compacted.
-    let revision = engine.revision();
-    let is_over = || engine.is_well_below_quota_of(member) || !engine.has_no_space_alarm(member);
-    within(engine.request_timeout(), engine.wait_on_ticks(is_over)).await;
+    let revision = engine.view().revision();
+    let is_over = || is_well_below_quota_of(engine, member) || !has_alarm(engine, member);
+    within(engine.timing().request_timeout, engine.wait_on_ticks(is_over)).await;
 
     // A member that is behind knows neither the current alarms nor the size of the data.
     engine.read_barrier().await?;
-    if !engine.has_no_space_alarm(member) {
+    if !has_alarm(engine, member) {
         return Ok(());
     }
 
-    if engine.is_well_below_quota_of(member) {
+    if is_well_below_quota_of(engine, member) {
         let kind = AlarmKind::NoSpace;
         let request = AlarmRequest { action: AlarmAction::Deactivate, member, kind };
         engine.propose(&Command::Alarm(request)).await?;
     } else if recovery == QuotaRecovery::CompactAndDisarm
-        && revision > engine.compacted_revision()
+        && revision > engine.view().storage.compacted
         && try_compact(engine, revision).await
     {
         log::info!("compacted the history at revision {revision}, because the store is full");
     }
     Ok(())
+}
+
+/// The member whose quota has caused the alarm, if this member votes.
+fn find_quota_alarm(engine: &Engine) -> Option<NodeId> {
+    let view = engine.view();
+    engine.policies().alarms.find_quota_alarm(&view).filter(|_| view.is_voter(view.id()))
+}
+
+fn has_alarm(engine: &Engine, member: NodeId) -> bool {
+    engine.policies().alarms.has_no_space_alarm(member)
+}
+
+fn is_well_below_quota_of(engine: &Engine, member: NodeId) -> bool {
+    quotas::nearly_fills_quota_of(&engine.view(), member) == Some(false)
 }

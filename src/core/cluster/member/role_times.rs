@@ -102,8 +102,8 @@ async fn apply_corrections(member: &Member, issued: &[RoleStamp]) -> Result<(), 
 /// founder's row only at the first invitation. That may be after a reboot, when it is too late to
 /// compute a correction.
 fn correct_founding_time(engine: &Engine, issued_s: u64, corrected_s: u64) {
-    let is_founding_time = engine.identity().founded_s == issued_s;
-    let saved_s = engine.saved_identity(|identity| identity.founded_s);
+    let is_founding_time = engine.policies().publisher.founding_stamp_s() == issued_s;
+    let saved_s = engine.identity().founded_s;
     if !is_founding_time || !clock::is_step(saved_s, corrected_s) {
         return;
     }
@@ -129,12 +129,12 @@ async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(),
 
     let value = corrected_s.to_string().into_bytes();
     let mut ops = vec![put(correction_key(issued_s), value.into(), LeaseId::NONE)];
-    for &timestamp_s in engine.role_time_corrections().keys() {
+    for &timestamp_s in engine.view().role_time_corrections.keys() {
         if !in_use.contains(&timestamp_s) {
             ops.push(delete_key(&correction_key(timestamp_s)));
         }
     }
-    engine.internal_write(ops).await?;
+    engine.internal_keys().write(ops).await?;
 
     for stamp in stamps().iter_mut().filter(|stamp| stamp.issued_s == issued_s) {
         stamp.published_s = corrected_s;

@@ -18,6 +18,7 @@ use super::{
 use crate::access::Access;
 use crate::board::options::AutoCompaction;
 use crate::certificates::Certificates;
+use crate::engine::requests::quotas::watch_quota;
 use crate::engine::{Engine, EngineEvent, FatalError};
 use crate::health::Health;
 use crate::join::Joining;
@@ -93,11 +94,12 @@ impl Member {
 
     async fn run_background_tasks(&self) {
         self.engine
-            .serve_peer_requests(|from, request| self.handle_peer_request(from, request))
-            .or(self.engine.compute_checksums())
+            .peer_calls()
+            .serve(|from, request| self.handle_peer_request(from, request))
+            .or(self.engine.checks().compute_checksums())
             .or(Box::pin(self.compare_data()))
             .or(Box::pin(self.handle_conflicts()))
-            .or(self.engine.watch_quota())
+            .or(watch_quota(&self.engine))
             .or(self.collect_limits())
             .or(self.recover_from_full_map())
             .or(Box::pin(self.maintain_storage()))
@@ -137,7 +139,7 @@ impl Member {
             | PeerRequest::Roles
             | PeerRequest::Positions => {
                 // Any error becomes `NotLeading`, which makes the sender retry.
-                let response = self.engine.handle_leader_request(request).await;
+                let response = self.engine.peer_calls().handle_leader_request(request).await;
                 response.unwrap_or(PeerResponse::NotLeading)
             }
         }

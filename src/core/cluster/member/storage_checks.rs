@@ -10,7 +10,7 @@ use async_io::Timer;
 use futures_lite::FutureExt as _;
 use solder_base::blocking::unblock;
 use solder_base::signal::join_all;
-use solder_base::types::{AlarmKind, scaled_timeout};
+use solder_base::types::scaled_timeout;
 use solder_mvcc::store::CheckSource;
 
 use super::Member;
@@ -39,7 +39,7 @@ impl Member {
         self.check_store_until_intact().await;
 
         loop {
-            self.engine.count_storage_check();
+            self.engine.checks().count();
             Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
 
             if let Err(error) = self.certificates().check_files().await {
@@ -47,7 +47,7 @@ impl Member {
             }
             // The WAL's repair relies on the store, so the store comes first.
             self.check_store_until_intact().await;
-            self.engine.check_wal().await;
+            self.engine.checks().check_wal().await;
 
             let data_dir = self.engine.options().data_dir.clone();
             unblock(move || store_crashes::forget(&data_dir)).await;
@@ -55,7 +55,7 @@ impl Member {
     }
 
     async fn check_store_until_intact(&self) {
-        while self.engine.check_store(CheckSource::Disk).await.is_err() {
+        while self.engine.checks().check_store(CheckSource::Disk).await.is_err() {
             Timer::after(RETRY_DELAY).await;
         }
     }
@@ -63,16 +63,19 @@ impl Member {
     /// Gives up the damaged database if its replacement does not fit, and others have the data.
     async fn make_space_for_repair(&self) {
         loop {
-            self.engine.wait_on_ticks(|| self.engine.is_repair_blocked_by_disk()).await;
+            let is_blocked = || {
+                self.engine.view().is_repairing() && self.engine.policies().transfers.is_blocked()
+            };
+            self.engine.wait_on_ticks(is_blocked).await;
             if self.are_most_other_voters_intact().await {
-                self.engine.free_damaged_database();
+                self.engine.checks().free_damaged_database();
             }
             Timer::after(RETRY_DELAY).await;
         }
     }
 
     async fn are_most_other_voters_intact(&self) -> bool {
-        let mut others = self.engine.voters();
+        let mut others = self.engine.view().voters();
         others.retain(|id| *id != self.id());
 
         let reports = join_all(others.iter().map(|id| self.fetch_store_report(*id))).await;
@@ -85,8 +88,8 @@ impl Member {
         loop {
             let repairs = self.engine.repairs().clone();
             let record = repairs.get();
-            let has_alarm = self.engine.active_alarms().contains(&(self.id(), AlarmKind::Corrupt));
-            if record.clears_alarm && (has_alarm || self.engine.is_repairing()) {
+            let has_alarm = self.engine.policies().alarms.has_corrupt_alarm(self.id());
+            if record.clears_alarm && (has_alarm || self.engine.view().is_repairing()) {
                 self.engine.clear_own_corrupt_alarm();
                 Timer::after(RETRY_DELAY).await;
                 continue;

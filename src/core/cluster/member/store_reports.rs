@@ -33,10 +33,11 @@ impl Member {
         self.board_calls().serve_topic(TOPIC, move |()| {
             let node = engine.raft();
             let is_incomplete = engine.check_intact().is_err()
-                || engine.is_in_conflict()
+                || engine.policies().conflicts.is_in_conflict()
                 || node.is_catching_up()
                 || node.is_rolled_back();
-            ready(Some(StoreReport { used_bytes: engine.store_bytes(), limits, is_incomplete }))
+            let used_bytes = engine.view().storage.usage.total_bytes();
+            ready(Some(StoreReport { used_bytes, limits, is_incomplete }))
         });
     }
 
@@ -44,16 +45,23 @@ impl Member {
         &self,
         id: NodeId,
     ) -> Result<StoreReport, BoardCallError> {
-        self.board_calls().call_topic(id, TOPIC, (), self.engine.call_timeouts().board_call).await
+        self.board_calls().call_topic(id, TOPIC, (), self.engine.timing().calls().board_call).await
     }
 
     /// Background task that asks each member for its limits when it connects.
     pub(super) async fn collect_limits(&self) {
         loop {
-            let members = self.engine.wait_for_unknown_limits().await;
+            let members = self.engine.find_on_ticks(|| self.members_without_limits()).await;
             join_all(members.into_iter().map(|id| self.fetch_limits(id))).await;
-            Timer::after(self.engine.heartbeat_interval()).await;
+            Timer::after(self.engine.timing().heartbeat).await;
         }
+    }
+
+    /// The reachable members whose limits are unknown, if there are any.
+    fn members_without_limits(&self) -> Option<Vec<NodeId>> {
+        let mut members = Vec::from_iter(self.engine.view().peer_limits.awaited().clone());
+        members.retain(|id| self.engine.connections.is_reachable(*id));
+        if members.is_empty() { None } else { Some(members) }
     }
 
     async fn fetch_limits(&self, id: NodeId) {

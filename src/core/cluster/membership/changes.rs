@@ -16,6 +16,7 @@ use solder_base::types::{Bytes, Command, Error, MemberRow, MembershipChange, Nod
 use super::{MemberInfo, MembershipHandle};
 use crate::board::ids::derive_id;
 use crate::engine::AUTOPILOT_LEVEL;
+use crate::engine::policy::formation;
 use crate::engine::role_times::issue_stamp;
 
 impl MembershipHandle<'_> {
@@ -31,7 +32,7 @@ impl MembershipHandle<'_> {
         // A board that has just joined may only now have found out that it is a learner. It could
         // forward the change, but it could not report the result if the leader is the only voter
         // (see `propose_addition`). A learner's own log does not prove that an entry is committed.
-        if self.engine.is_learner(self.engine.id()) {
+        if self.engine.view().is_learner(self.engine.id()) {
             return Err(Error::IsLearner);
         }
 
@@ -96,8 +97,9 @@ impl MembershipHandle<'_> {
     /// If this board has created the cluster, waits until its initial cluster settings are applied.
     /// No other board may join before that.
     pub(crate) async fn wait_founder_settings(self) -> Result<(), Error> {
-        let stored = self.engine.wait_until(|| !self.engine.has_pending_settings());
-        within(self.engine.request_timeout(), stored).await.ok_or(Error::NotReady)
+        let stored =
+            self.engine.wait_until(|| formation::pending_settings(&self.engine.view()).is_none());
+        within(self.engine.timing().request_timeout, stored).await.ok_or(Error::NotReady)
     }
 
     /// Adds a member. The addition of a second voter needs that voter's acknowledgement, but the
@@ -111,7 +113,7 @@ impl MembershipHandle<'_> {
     ) -> Result<(), Error> {
         self.wait_founder_settings().await?;
 
-        let is_only_voter = self.engine.voters() == [self.engine.id()];
+        let is_only_voter = self.engine.view().voters() == [self.engine.id()];
         let adds_second_voter = is_only_voter && matches!(change, MembershipChange::AddVoter(_));
         let added = self.change_members(change, info);
         if !adds_second_voter {
@@ -141,7 +143,8 @@ impl MembershipHandle<'_> {
         if id == self.engine.id() {
             // The leader sends a removed member no more entries, so this member may never apply its
             // own removal. It learns the outcome when the others close their connections.
-            future::or(returning(self.engine.wait_until_removed(), Ok(())), removal).await?;
+            let removed = self.engine.wait_until(|| self.engine.policies().eviction.is_removed());
+            future::or(returning(removed, Ok(())), removal).await?;
         } else {
             removal.await?;
         }
@@ -160,7 +163,7 @@ impl MembershipHandle<'_> {
     /// Makes a learner a voter. Returns all members.
     pub async fn promote(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
         // Only a leader knows whether a learner is caught up.
-        if !self.engine.has_leader() {
+        if !self.engine.view().has_leader() {
             return Err(Error::NoLeader);
         }
 
@@ -218,7 +221,7 @@ impl MembershipHandle<'_> {
 
     /// Like `check_addition`, but for a promotion. The promoted member counts as started.
     fn check_promotion(self, id: NodeId) -> Result<(), Error> {
-        if !self.engine.options().membership.strict_reconfig || !self.engine.is_learner(id) {
+        if !self.engine.options().membership.strict_reconfig || !self.engine.view().is_learner(id) {
             return Ok(());
         }
 
@@ -235,7 +238,7 @@ impl MembershipHandle<'_> {
     /// majority of them must also be stably connected.
     fn check_removal(self, id: NodeId) -> Result<(), Error> {
         let engine = self.engine;
-        if !engine.options().membership.strict_reconfig || !engine.is_voter(id) {
+        if !engine.options().membership.strict_reconfig || !engine.view().is_voter(id) {
             return Ok(());
         }
 
@@ -246,7 +249,7 @@ impl MembershipHandle<'_> {
         }
 
         // Removing a member that is unreachable anyway costs nothing.
-        if id != engine.id() && !engine.is_reachable(id) {
+        if id != engine.id() && !engine.connections.is_reachable(id) {
             return Ok(());
         }
 
@@ -260,16 +263,17 @@ impl MembershipHandle<'_> {
     fn count_connected_voters(self, without: Option<NodeId>) -> usize {
         let engine = self.engine;
         let is_connected = |id| {
-            (id == engine.id() || engine.is_stably_connected(id))
+            (id == engine.id() || engine.connections.is_stably_connected(id))
                 && !engine.raft().has_hung_disk(id)
         };
-        engine.voters().into_iter().filter(|&id| Some(id) != without && is_connected(id)).count()
+        let voters = engine.view().voters();
+        voters.into_iter().filter(|&id| Some(id) != without && is_connected(id)).count()
     }
 
     /// Returns the number of voters that have ever served, and the total number of voters. Both
     /// exclude `without`.
     fn count_started_voters(self, without: Option<NodeId>) -> (usize, usize) {
-        let mut voters = self.engine.voters();
+        let mut voters = self.engine.view().voters();
         voters.retain(|voter| Some(*voter) != without);
 
         let table = self.engine.member_table();
@@ -285,11 +289,11 @@ impl MembershipHandle<'_> {
         change: MembershipChange,
         info: Bytes,
     ) -> Result<(), Error> {
-        let deadline = Instant::now() + self.engine.request_timeout();
+        let deadline = Instant::now() + self.engine.timing().request_timeout;
         loop {
             match self.engine.propose_membership(change, info.clone()).await {
                 Err(Error::MembershipBusy) if Instant::now() < deadline => {
-                    Timer::after(self.engine.heartbeat_interval()).await;
+                    Timer::after(self.engine.timing().heartbeat).await;
                 }
                 result => return result,
             }

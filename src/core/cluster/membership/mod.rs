@@ -56,13 +56,12 @@ impl<'a> MembershipHandle<'a> {
 
         if let Some(own) = members.iter_mut().find(|member| member.id == self.engine.id()) {
             let has_published = !own.name.is_empty();
-            own.name = self.engine.name();
+            own.name = self.engine.view().name();
 
             if !has_published {
-                let options = self.engine.current_options();
-                own.client_urls.clone_from(&options.client_urls);
+                own.client_urls = self.engine.policies().publisher.client_urls().to_vec();
                 if own.peer_urls.is_empty() {
-                    own.peer_urls.clone_from(&options.peer_urls);
+                    own.peer_urls.clone_from(&self.engine.options().peer_urls);
                 }
             }
         }
@@ -78,10 +77,9 @@ impl<'a> MembershipHandle<'a> {
     /// Waits until the member table has this member's current name and client URLs.
     pub async fn wait_until_listed(self) {
         let is_listed = |row: MemberRow| {
-            let options = self.engine.current_options();
             row.has_served()
-                && row.name == self.engine.name()
-                && row.client_urls == options.client_urls
+                && row.name == self.engine.view().name()
+                && row.client_urls == self.engine.policies().publisher.client_urls()
         };
 
         let id = self.engine.id();
@@ -104,7 +102,8 @@ impl<'a> MembershipHandle<'a> {
         self.others().flat_map(move |member| {
             let mut addresses: Vec<IpAddr> = url_addresses(&member.peer_urls).collect();
             if addresses.is_empty() {
-                let connected = self.engine.with_peers(|peers| peers.last_address(member.id));
+                let connected =
+                    self.engine.connections.with_peers(|peers| peers.last_address(member.id));
                 addresses.extend(connected.ok().flatten());
             }
             addresses
@@ -118,7 +117,7 @@ impl<'a> MembershipHandle<'a> {
 
     /// Returns whether this is the only member.
     pub fn is_alone(self) -> bool {
-        self.engine.is_alone()
+        self.engine.view().is_alone()
     }
 
     /// The name of each member, by id. A name is empty if the member has not published it yet.

@@ -26,11 +26,11 @@ impl MembershipHandle<'_> {
     /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader
     /// does not respond.
     pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
-        let leader = self.engine.leader().filter(|id| *id != self.engine.id());
+        let leader = self.engine.view().leader().filter(|id| *id != self.engine.id());
         let Some(leader) = leader else { return self.local_positions() };
 
-        let call = self.engine.call_peer(leader, PeerRequest::Positions);
-        match within(self.engine.call_timeouts().details, call).await.flatten() {
+        let call = self.engine.peer_calls().call(leader, PeerRequest::Positions);
+        match within(self.engine.timing().calls().details, call).await.flatten() {
             Some(PeerResponse::Positions(positions)) => self.with_ages(positions),
             _ => Vec::new(),
         }
@@ -38,7 +38,7 @@ impl MembershipHandle<'_> {
 
     /// Converts the age of each position from ticks to a duration.
     fn with_ages(self, positions: Vec<ReplicationStatus>) -> Vec<(ReplicationStatus, Duration)> {
-        let tick = self.engine.heartbeat_interval();
+        let tick = self.engine.timing().heartbeat;
 
         let mut with_ages = Vec::with_capacity(positions.len());
         for status in positions {

@@ -34,17 +34,17 @@ impl MembershipHandle<'_> {
 
     /// Like `roles`, but also reports which members respond if autopilot is off.
     pub async fn contacts(self) -> Result<Vec<MemberRole>, Error> {
-        if !self.engine.has_leader() {
+        if !self.engine.view().has_leader() {
             return Ok(self.local_roles());
         }
 
         self.engine.read_barrier().await?;
-        let response = self.engine.call_leader(PeerRequest::Roles).await?;
+        let response = self.engine.peer_calls().call_leader(PeerRequest::Roles).await?;
         let PeerResponse::Roles(reasons) = response else { return Err(Error::NotReady) };
 
         let roles = reasons.into_iter().map(|reason| MemberRole {
             id: reason.id,
-            since_s: self.engine.role_since_s(reason.id),
+            since_s: self.engine.view().role_since_s(reason.id),
             contact: reason.contact,
             why: with_member_names(reason.text),
         });
@@ -53,14 +53,14 @@ impl MembershipHandle<'_> {
 
     /// This board's local view of each member's role, for use when there is no leader.
     fn local_roles(self) -> Vec<MemberRole> {
-        let links = self.engine.peer_links();
+        let links = self.engine.connections.links();
         let membership = self.engine.membership();
 
         let mut roles = Vec::new();
         for id in membership.members() {
             let role = if membership.voters.contains(&id) { "voter" } else { "learner" };
             let (contact, status) = self.local_contact(id, &links);
-            let since_s = self.engine.role_since_s(id);
+            let since_s = self.engine.view().role_since_s(id);
             roles.push(MemberRole { id, since_s, contact, why: format!("{role}: {status}") });
         }
         roles
@@ -80,7 +80,7 @@ impl MembershipHandle<'_> {
         if is_connected {
             (Contact::Reachable, "connected to this board".to_owned())
         } else if is_trying {
-            let details = self.engine.describe_unreachable(link);
+            let details = self.engine.view().describe_unreachable(link);
             (Contact::Unreachable, format!("{UNREACHABLE} ({details})"))
         } else {
             let status = format!("{REACHABILITY_UNKNOWN}: only a leader connects to this member");

@@ -10,6 +10,7 @@ use solder_base::types::{
 
 use super::MembershipHandle;
 use crate::engine::REPLACE_AFTER_S;
+use crate::engine::policy::formation;
 
 /// A change to the cluster settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +38,7 @@ impl MembershipHandle<'_> {
     }
 
     fn local_settings(self) -> ClusterRow {
-        let (heartbeat_ms, election_ms) = self.engine.current_options().timeouts_ms();
+        let (heartbeat_ms, election_ms) = self.engine.timing().timeouts_ms();
         let timeouts = Timeouts { heartbeat_ms, election_ms, is_automatic: false };
         ClusterRow { timeouts, ..self.engine.cluster_settings() }
     }
@@ -55,7 +56,7 @@ impl MembershipHandle<'_> {
             // The leader of a new cluster proposes its own timeouts. Wait for that, or it could
             // overwrite this change.
             let has_timeouts = || self.engine.cluster_settings().timeouts_ms().is_some();
-            self.engine.wait_with_timeout(self.engine.request_timeout(), has_timeouts).await;
+            self.engine.wait_with_timeout(self.engine.timing().request_timeout, has_timeouts).await;
         }
 
         let current = self.cluster_settings().await?;
@@ -85,7 +86,7 @@ impl MembershipHandle<'_> {
         if self.engine.cluster_settings().forming == Forming::NotReady {
             return Err(Error::AlreadyFormed);
         }
-        let Some((_, planned_size)) = self.engine.missing_boards() else {
+        let Some((_, planned_size)) = formation::missing_boards(&self.engine.view()) else {
             return Err(Error::AlreadyFormed);
         };
         check_range("size", Some(size), 1, planned_size)?;

@@ -132,7 +132,8 @@ fn assemble<D: Disk + Send + 'static>(
         member_table.on_appended(entry);
     }
 
-    let replica = Replica::new(replica_options(&options, member), boot, fastrand::Rng::new());
+    let replica_options = replica_options(&options, &options.timing, member);
+    let replica = Replica::new(replica_options, boot, fastrand::Rng::new());
     record_wal(&repairs, &recovered, replica.node().is_rolled_back());
     repairs.save();
     let scrub = WalScrub::new(repairs.clone(), options.recovery.auto_repair);

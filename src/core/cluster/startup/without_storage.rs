@@ -52,7 +52,7 @@ pub fn open_without_storage(
     let store = Store::damaged(backend.clone(), options.storage.store, outline);
     Ok(OpenedMember {
         replica: Replica::new(
-            replica_options(&options, identity.member),
+            replica_options(&options, &options.timing, identity.member),
             boot,
             fastrand::Rng::new(),
         ),

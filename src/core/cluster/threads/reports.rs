@@ -7,7 +7,7 @@
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use solder_base::types::{
     AlarmKind, Bytes, EntryId, Index, LeaseId, Lineage, Membership, NodeId, Outcome, ProposalId,
@@ -126,8 +126,6 @@ pub(crate) struct AppliedReport {
     pub(crate) compacted: Revision,
     pub(crate) size: StoreSize,
     pub(crate) operations: OperationCounts,
-    /// When the first of these entries was handed to the store.
-    pub(crate) queued_at: Instant,
     /// How long applying took, and for how many entries.
     pub(crate) took: Duration,
     pub(crate) entries: u64,

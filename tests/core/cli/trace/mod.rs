@@ -2,7 +2,7 @@
 //!
 //! With `--trace`, a command prints a timeline of its request on standard error: one line for each
 //! step with its time, and then the slowest stage. The times vary, so the tests look for the names
-//! of the steps. A server names the slowest stage in its log too.
+//! of the steps.
 //!
 //! A *stage* is something that a request waits for, such as a WAL sync, another member, or an
 //! election.
@@ -13,7 +13,7 @@ mod timeline;
 use test_support::fault::Hold;
 use test_support::{Cluster, wait};
 
-/// Precedes the name of the stage, in a trace and in the log.
+/// Precedes the name of the stage, in a trace.
 const SLOWEST_STAGE: &str = "Slowest stage: ";
 
 /// Starts `hall`, `attic` and `shed`, with `hall` as the leader. After [`Hold::begin`], the WAL

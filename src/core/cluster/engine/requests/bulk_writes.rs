@@ -9,7 +9,8 @@
 //!    would otherwise each wait for a bulk write.
 //! 3. The store can apply the write without throttling, which would slow down all clients.
 //!
-//! This only schedules writes, and never rejects one. Each member schedules its own clients' writes.
+//! This only schedules writes, and never rejects one. Each member schedules its own clients'
+//! writes.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -66,17 +67,16 @@ impl BulkWrites {
         let pause_start = self.paused_until.get().max(Instant::now());
         self.paused_until.set(pause_start + pause);
     }
-}
 
-impl Engine {
     /// Runs `write`, which proposes a command of this size, when its turn has come.
-    pub(super) async fn schedule_bulk_write<T>(
+    pub(super) async fn schedule<T>(
         &self,
+        engine: &Engine,
         bytes: usize,
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let permit = within(WAIT_MAX, self.wait_for_bulk_turn(bytes)).await;
-        self.check_serving()?;
+        let permit = within(WAIT_MAX, self.wait_for_turn(engine, bytes)).await;
+        engine.check_serving()?;
         if permit.is_none() {
             return write.await;
         }
@@ -84,23 +84,22 @@ impl Engine {
         let started = Instant::now();
         let result = write.await;
 
-        let writes = &self.budgets.bulk_writes;
-        let pause = writes.next_pause(bytes, started.elapsed(), self.state().storage.small_entries);
-        writes.extend_pause(pause);
+        let pause = self.next_pause(bytes, started.elapsed(), engine.view().storage.small_entries);
+        self.extend_pause(pause);
         result
     }
 
-    async fn wait_for_bulk_turn(&self, bytes: usize) -> BudgetPermit {
-        let BulkWrites { in_flight, paused_until, .. } = &self.budgets.bulk_writes;
+    async fn wait_for_turn(&self, engine: &Engine, bytes: usize) -> BudgetPermit {
+        let BulkWrites { in_flight, paused_until, .. } = self;
         let permit = in_flight.acquire(bytes).await;
         Timer::at(paused_until.get()).await;
 
-        let max_bytes = self.options.storage.store.pending_bytes_max;
+        let max_bytes = engine.options.storage.store.pending_bytes_max;
         let has_space = || {
-            let pending_bytes = self.state().storage.quota.usage.pending_bytes();
+            let pending_bytes = engine.view().storage.usage.size().pending_bytes;
             has_space_for_bulk_write(max_bytes, pending_bytes, in_flight.used() as u64)
         };
-        self.wait_until(has_space).await;
+        engine.wait_until(has_space).await;
         permit
     }
 }

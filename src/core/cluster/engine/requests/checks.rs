@@ -1,28 +1,38 @@
-//! Runs checks of the store and the WAL. The thread that finds damage starts the repair.
+//! Runs checks of the store and the WAL, and computes the checksum of all keys for comparison with
+//! other members. The thread that finds damage starts the repair.
 
-use std::rc::Rc;
 use std::time::Instant;
 
 use async_io::Timer;
-use solder_base::types::Error;
-use solder_mvcc::store::{CheckSource, SliceLimits};
+use solder_base::types::{Error, Revision};
+use solder_mvcc::store::{CheckSource, RevisionHash, SliceLimits};
+use solder_replica::DigestScope;
 
-use crate::engine::{Engine, EngineRequest, EngineState};
+use crate::engine::{Engine, EngineRequest};
 use crate::threads::store_thread::StoreJob;
 use crate::threads::wal_thread::WalJob;
 
 /// Requests wait while a slice is read: about 25 pages, which may be scattered over an SD card.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1024, bytes: 64 << 10 };
 
+/// Small enough that applying never waits long. A slice keeps no records in memory.
+const HASH_SLICE_LIMITS: SliceLimits = SliceLimits { rows: 2000, bytes: 1 << 20 };
+
 /// A check of the disk pauses this many times as long as it reads.
 const PAUSE_FACTOR: u32 = 3;
 
-impl Engine {
+/// Reads all of the store or the WAL, in the background.
+#[derive(Clone, Copy)]
+pub(crate) struct StorageChecks<'a> {
+    pub(super) engine: &'a Engine,
+}
+
+impl StorageChecks<'_> {
     /// Checks the whole store. A check of the disk is paced, because nothing waits for it.
-    pub(crate) async fn check_store(self: &Rc<Self>, source: CheckSource) -> Result<(), Error> {
-        let ticket = self.scan(move |thread| Ok(thread.store().begin_check(source))).await?;
+    pub(crate) async fn check_store(self, source: CheckSource) -> Result<(), Error> {
+        let ticket = self.engine.scan(move |thread| Ok(thread.store().begin_check(source))).await?;
         loop {
-            let slice = self.scan(move |thread| {
+            let slice = self.engine.scan(move |thread| {
                 let started = Instant::now();
                 let has_passed = thread.store().continue_check(ticket, SLICE_LIMITS)?;
                 if has_passed {
@@ -33,7 +43,7 @@ impl Engine {
 
             let (has_passed, took) = slice.await?;
             if has_passed {
-                self.workers.threads.wal.send(WalJob::StoreVerified);
+                self.engine.workers.threads.wal.send(WalJob::StoreVerified);
                 return Ok(());
             }
             if source == CheckSource::Disk {
@@ -42,24 +52,72 @@ impl Engine {
         }
     }
 
-    pub(crate) async fn check_wal(&self) {
-        let finished = || self.state().storage.repair.wal_checks;
+    pub(crate) async fn check_wal(self) {
+        let finished = || self.engine.view().storage.wal_checks;
         let before = finished();
-        self.workers.threads.wal.send(WalJob::Check);
-        self.wait_on_ticks(|| finished() > before).await;
+        self.engine.workers.threads.wal.send(WalJob::Check);
+        self.engine.wait_on_ticks(|| finished() > before).await;
     }
 
-    pub(crate) fn count_storage_check(&self) {
-        self.with_state(|state| state.metrics.storage_checks += 1);
-    }
-
-    pub(crate) fn clear_own_corrupt_alarm(&self) {
-        self.with_state(EngineState::clear_own_corrupt_alarm);
-        self.schedule_turn();
+    pub(crate) fn count(self) {
+        self.engine.with_state(|state| state.metrics.storage_checks += 1);
     }
 
     /// Lets the store delete its damaged database before the copy is complete.
-    pub(crate) fn free_damaged_database(&self) {
-        self.submit(EngineRequest::Store(StoreJob::FreeDamaged));
+    pub(crate) fn free_damaged_database(self) {
+        self.engine.submit(EngineRequest::Store(StoreJob::FreeDamaged));
+    }
+
+    /// A background task that computes the checksum of all keys after each compaction. That also
+    /// checks the store, so a damaged member is never compared.
+    pub(crate) async fn compute_checksums(self) {
+        loop {
+            let revision = self.engine.next_comparison.get().await;
+            if !self.engine.view().has_others() {
+                // The store thread acts on any damage.
+                let _ = self.check_store(CheckSource::Cache).await;
+                continue;
+            }
+
+            match self.hash_kv(revision).await {
+                Ok(RevisionHash { hash, revision, compact_revision: compacted }) => {
+                    let subject = DigestScope::Keys { revision, compacted };
+                    self.engine.with_policies(|policies, view| {
+                        policies.conflicts.record_key_checksum(view, subject, hash)
+                    });
+                    self.engine.schedule_turn();
+                }
+                Err(error) => {
+                    log::debug!("cannot compare the keys at revision {revision}: {error}")
+                }
+            }
+        }
+    }
+
+    /// The hash of all keys at `revision`, or at the current revision if it is 0. The keys are
+    /// read in slices, so that writes can be applied in between. A *pin* keeps compaction from
+    /// removing the revision in the meantime.
+    pub(crate) async fn hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
+        let begin = self.engine.query_linearizable(move |store_thread| {
+            let cursor = store_thread.store().hash_at(revision)?;
+            let pin = store_thread.pin(cursor.pinned());
+            Ok((cursor, pin))
+        });
+        let (mut cursor, mut pin) = begin.await?;
+
+        // The cursor and the pin move to the store thread and back for each slice.
+        loop {
+            let read_next = self.engine.scan(move |store_thread| {
+                store_thread.touch(&pin)?;
+                let hash = store_thread.store().hash(&mut cursor, HASH_SLICE_LIMITS)?;
+                Ok((cursor, pin, hash))
+            });
+
+            let hash;
+            (cursor, pin, hash) = read_next.await?;
+            if let Some(hash) = hash {
+                return Ok(hash);
+            }
+        }
     }
 }

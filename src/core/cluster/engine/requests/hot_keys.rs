@@ -23,47 +23,46 @@ pub(super) enum HotKeyRead {
     },
 }
 
-impl Engine {
-    /// Reads from the cache if possible. A `serializable` read does not ask Raft.
-    pub(super) async fn read_hot_key(
-        &self,
-        request: &RangeRequest,
-        serializable: bool,
-        build_cursor: CursorBuilder,
-    ) -> Result<HotKeyRead, Error> {
-        self.check_serving()?;
-        let miss = HotKeyRead::Miss { needs_raft: !serializable };
-        let Some(hit) = self.find_hot_key(request, build_cursor) else { return Ok(miss) };
-        if serializable || self.state().can_read_locally() {
-            return Ok(hit);
-        }
-
-        // The permit limits how many reads wait for Raft, as it does for queries.
-        let _permit = self.query_permit().await?;
-        self.read_barrier().await?;
-
-        // The key may have changed or left the cache during the wait.
-        let miss = HotKeyRead::Miss { needs_raft: false };
-        Ok(self.find_hot_key(request, build_cursor).unwrap_or(miss))
+/// Reads from the cache if possible. A `serializable` read does not ask Raft.
+pub(super) async fn read_hot_key(
+    engine: &Engine,
+    request: &RangeRequest,
+    serializable: bool,
+    build_cursor: CursorBuilder,
+) -> Result<HotKeyRead, Error> {
+    engine.check_serving()?;
+    let miss = HotKeyRead::Miss { needs_raft: !serializable };
+    let Some(hit) = find_hot_key(engine, request, build_cursor) else { return Ok(miss) };
+    if serializable || engine.view().can_read_locally() {
+        return Ok(hit);
     }
 
-    fn find_hot_key(
-        &self,
-        request: &RangeRequest,
-        build_cursor: CursorBuilder,
-    ) -> Option<HotKeyRead> {
-        // Until the log is replayed, the store is older than it was before the restart.
-        if self.replay_progress().is_some() {
-            return None;
-        }
+    // The permit limits how many reads wait for Raft, as it does for queries.
+    let _permit = engine.query_permit().await?;
+    engine.read_barrier().await?;
 
-        let revision = self.revision();
-        let slice = self.workers.hot_keys.read(request, revision)?;
+    // The key may have changed or left the cache during the wait.
+    let miss = HotKeyRead::Miss { needs_raft: false };
+    Ok(find_hot_key(engine, request, build_cursor).unwrap_or(miss))
+}
 
-        // The cache also has Solder's internal keys. A client gets no cursor for those, and then
-        // gets its error from the store thread.
-        let range = RangeAt { request: request.clone(), at: KeyRev::end_of(revision) };
-        build_cursor(range.clone()).ok()?;
-        Some(HotKeyRead::Hit { range, slice })
+fn find_hot_key(
+    engine: &Engine,
+    request: &RangeRequest,
+    build_cursor: CursorBuilder,
+) -> Option<HotKeyRead> {
+    // Until the log is replayed, the store is older than it was before the restart.
+    let view = engine.view();
+    if view.replay_progress().is_some() {
+        return None;
     }
+
+    let revision = view.revision();
+    let slice = engine.workers.hot_keys.read(request, revision)?;
+
+    // The cache also has Solder's internal keys. A client gets no cursor for those, and then
+    // gets its error from the store thread.
+    let range = RangeAt { request: request.clone(), at: KeyRev::end_of(revision) };
+    build_cursor(range.clone()).ok()?;
+    Some(HotKeyRead::Hit { range, slice })
 }

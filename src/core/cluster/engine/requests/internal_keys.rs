@@ -11,62 +11,58 @@ use solder_mvcc::store::{RangeCursor, RevRecord};
 
 use crate::engine::{Engine, RangeReader};
 
-impl Engine {
+/// Reads that include the hidden keys, and writes on behalf of Solder itself.
+#[derive(Clone, Copy)]
+pub(crate) struct InternalKeys<'a> {
+    pub(super) engine: &'a Rc<Engine>,
+}
+
+impl InternalKeys<'_> {
     /// A linearizable read that includes keys that are hidden from clients.
-    pub(crate) async fn range_with_hidden(
-        self: &Rc<Self>,
-        request: RangeRequest,
-    ) -> Result<RangeReader, Error> {
+    pub(crate) async fn range(self, request: RangeRequest) -> Result<RangeReader, Error> {
         let serializable = false;
-        RangeReader::begin(self, request, serializable, cursor_with_hidden).await
+        RangeReader::begin(self.engine, request, serializable, cursor_with_hidden).await
     }
 
     /// Reads a whole range from the local store, including keys that are hidden from clients.
-    pub(crate) async fn read_hidden(
-        self: &Rc<Self>,
-        range: KeyRange,
-    ) -> Result<Vec<RevRecord>, Error> {
-        let (rows, _) = self.read_hidden_at(range, Revision(0)).await?;
+    pub(crate) async fn read(self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
+        let (rows, _) = self.read_at(range, Revision(0)).await?;
         Ok(rows)
     }
 
-    /// Like `read_hidden`, but reads at `revision` unless that is 0. Also returns the store's
+    /// Like `read`, but reads at `revision` unless that is 0. Also returns the store's
     /// current revision.
-    pub(crate) async fn read_hidden_at(
-        self: &Rc<Self>,
+    pub(crate) async fn read_at(
+        self,
         range: KeyRange,
         revision: Revision,
     ) -> Result<(Vec<RevRecord>, Revision), Error> {
-        let reader = self.local_range_with_hidden(range, revision).await?;
+        let reader = self.local_range(range, revision).await?;
         let current_revision = reader.revision();
         Ok((reader.collect_matching(|_| true).await?, current_revision))
     }
 
     /// Starts a read of the local store at `revision`, or at the latest revision if that is 0.
-    pub(crate) async fn local_range_with_hidden(
-        self: &Rc<Self>,
+    pub(crate) async fn local_range(
+        self,
         range: KeyRange,
         revision: Revision,
     ) -> Result<RangeReader, Error> {
         let request = RangeRequest { range, revision, ..RangeRequest::default() };
         let serializable = true;
-        RangeReader::begin(self, request, serializable, cursor_with_hidden).await
+        RangeReader::begin(self.engine, request, serializable, cursor_with_hidden).await
     }
 
     /// Applies `ops` if all comparisons hold, and returns whether they did.
-    pub(crate) async fn internal_txn(
-        &self,
-        compare: Vec<Compare>,
-        ops: Vec<TxnOp>,
-    ) -> Result<bool, Error> {
+    pub(crate) async fn txn(self, compare: Vec<Compare>, ops: Vec<TxnOp>) -> Result<bool, Error> {
         let txn = TxnRequest { compare, success: ops, failure: Vec::new() };
-        let applied = self.propose(&Command::Txn(txn)).await?;
+        let applied = self.engine.propose(&Command::Txn(txn)).await?;
         Ok(expect_txn(applied.outcome).succeeded)
     }
 
     /// Applies `ops` unconditionally.
-    pub(crate) async fn internal_write(&self, ops: Vec<TxnOp>) -> Result<(), Error> {
-        self.internal_txn(Vec::new(), ops).await?;
+    pub(crate) async fn write(self, ops: Vec<TxnOp>) -> Result<(), Error> {
+        self.txn(Vec::new(), ops).await?;
         Ok(())
     }
 }

@@ -13,40 +13,42 @@ use crate::engine::Engine;
 /// the database.
 const FREE_SPACE_FACTOR: u64 = 6;
 
-impl Engine {
-    /// Returns once the large `command`, whose encoded size is `bytes`, may be proposed.
-    pub(super) async fn prepare_large(&self, command: &Command, bytes: u64) -> Result<(), Error> {
-        // Rewriting a request to skip the hidden keys can take it beyond the default limits. That
-        // must not raise the level unless the operator has asked for higher limits.
-        if !self.options.limits.allows_large_commands {
-            let has_many_ops = command.level() == Command::LARGE_LEVEL;
-            return Err(if has_many_ops { Error::TooManyOps } else { Error::RequestTooLarge });
-        }
-
-        if bytes > limits::COMMAND_BYTES_MAX as u64
-            && let Ok(disk) = rustix::fs::statvfs(&self.options.data_dir)
-            && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_SPACE_FACTOR * bytes
-        {
-            return Err(Error::NoSpace);
-        }
-
-        if self.cluster_settings().level < Command::LARGE_LEVEL {
-            self.raise_to_large_level().await?;
-        }
-        Ok(())
+/// Returns once the large `command`, whose encoded size is `bytes`, may be proposed.
+pub(super) async fn prepare_large(
+    engine: &Engine,
+    command: &Command,
+    bytes: u64,
+) -> Result<(), Error> {
+    // Rewriting a request to skip the hidden keys can take it beyond the default limits. That
+    // must not raise the level unless the operator has asked for higher limits.
+    if !engine.options.limits.allows_large_commands {
+        let has_many_ops = command.level() == Command::LARGE_LEVEL;
+        return Err(if has_many_ops { Error::TooManyOps } else { Error::RequestTooLarge });
     }
 
-    async fn raise_to_large_level(&self) -> Result<(), Error> {
-        // This board may not know yet that a member has joined.
-        self.read_barrier().await?;
-
-        let is_supported = || self.state().common_level() >= Command::LARGE_LEVEL;
-        if !self.wait_with_timeout(self.call_timeouts().quorum, is_supported).await {
-            return Err(Error::LargeRequestUnsupported);
-        }
-
-        let change = ClusterChange { timeouts: None, level: Some(Command::LARGE_LEVEL) };
-        self.propose(&Command::UpdateCluster(change)).await?;
-        Ok(())
+    if bytes > limits::COMMAND_BYTES_MAX as u64
+        && let Ok(disk) = rustix::fs::statvfs(&engine.options.data_dir)
+        && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_SPACE_FACTOR * bytes
+    {
+        return Err(Error::NoSpace);
     }
+
+    if engine.cluster_settings().level < Command::LARGE_LEVEL {
+        raise_to_large_level(engine).await?;
+    }
+    Ok(())
+}
+
+async fn raise_to_large_level(engine: &Engine) -> Result<(), Error> {
+    // This board may not know yet that a member has joined.
+    engine.read_barrier().await?;
+
+    let is_supported = || engine.view().common_level() >= Command::LARGE_LEVEL;
+    if !engine.wait_with_timeout(engine.timing().calls().quorum, is_supported).await {
+        return Err(Error::LargeRequestUnsupported);
+    }
+
+    let change = ClusterChange { timeouts: None, level: Some(Command::LARGE_LEVEL) };
+    engine.propose(&Command::UpdateCluster(change)).await?;
+    Ok(())
 }

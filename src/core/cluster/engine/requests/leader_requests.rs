@@ -1,6 +1,6 @@
 //! Sends and handles requests that only the leader can serve, such as a lease's remaining TTL.
 //!
-//! A follower sends such a request as an RPC (see `peer_rpc`). The leader queues it, and then
+//! A follower sends such a request as an RPC (see `peer_calls`). The leader queues it, and then
 //! handles it in its own task like a local client's request. A *batch* travels as separate requests
 //! that do not wait for each other, so the leader confirms them together, like concurrent reads.
 //!
@@ -16,24 +16,26 @@ use solder_base::signal::within;
 use solder_base::types::{Error, LeaseId};
 use solder_replica::{PeerRequest, PeerResponse};
 
-use crate::engine::Engine;
+use super::PeerCalls;
+use crate::engine::policy::Policies;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-impl Engine {
+impl PeerCalls<'_> {
     /// Sends a request to the leader, or handles it locally if this member is the leader. Fails
     /// with `Error::Timeout` if no leader responds.
-    pub(crate) async fn call_leader(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
+    pub(crate) async fn call_leader(self, request: PeerRequest) -> Result<PeerResponse, Error> {
         Ok(self.call_leader_batch(&[request]).await?.remove(0))
     }
 
-    /// Like `call_leader`, for requests that share their round trips. Returns the responses in order.
+    /// Like `call_leader`, for requests that share their round trips. Returns the responses in
+    /// order.
     pub(super) async fn call_leader_batch(
-        &self,
+        self,
         requests: &[PeerRequest],
     ) -> Result<Vec<PeerResponse>, Error> {
-        if self.is_stopping() {
+        if self.engine.is_stopping() {
             return Err(Error::NoLeader);
         }
 
@@ -45,17 +47,17 @@ impl Engine {
                 };
             }
         };
-        within(self.request_timeout(), attempts).await.unwrap_or(Err(Error::Timeout))
+        within(self.engine.timing().request_timeout, attempts).await.unwrap_or(Err(Error::Timeout))
     }
 
-    async fn call_leader_once(&self, requests: &[PeerRequest]) -> Result<Vec<PeerResponse>, Error> {
-        let leader = self.wait_for_leader().await;
-        if leader != self.id() {
-            return self.call_peer_batch(leader, requests).await.ok_or(Error::NotLeader);
+    async fn call_leader_once(self, requests: &[PeerRequest]) -> Result<Vec<PeerResponse>, Error> {
+        let leader = self.engine.wait_for_leader().await;
+        if leader != self.engine.id() {
+            return self.call_batch(leader, requests).await.ok_or(Error::NotLeader);
         }
 
         if let Some(ids) = as_renewals(requests) {
-            let ttls = self.keep_alive_as_leader(&ids).await?;
+            let ttls = self.engine.leases().keep_alive_as_leader(&ids).await?;
             return Ok(ttls.into_iter().map(PeerResponse::KeptAlive).collect());
         }
 
@@ -68,25 +70,27 @@ impl Engine {
 
     /// Handles a request that needs the leader's state. Any other request fails with `NotLeader`.
     pub(crate) async fn handle_leader_request(
-        &self,
+        self,
         request: PeerRequest,
     ) -> Result<PeerResponse, Error> {
         match request {
-            PeerRequest::KeepAlive(id) => {
-                Ok(PeerResponse::KeptAlive(self.keep_alive_as_leader(&[id]).await?[0]))
-            }
+            PeerRequest::KeepAlive(id) => Ok(PeerResponse::KeptAlive(
+                self.engine.leases().keep_alive_as_leader(&[id]).await?[0],
+            )),
             PeerRequest::TimeLeft(id) => {
-                self.time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
+                self.engine.leases().time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
             }
             PeerRequest::Leases => {
-                self.confirm_leadership().await?;
-                Ok(PeerResponse::Leases(self.lease_ids()))
+                self.engine.leases().confirm_leadership().await?;
+                Ok(PeerResponse::Leases(self.engine.leases().ids()))
             }
             PeerRequest::Roles => {
-                self.state().role_reasons().map(PeerResponse::Roles).ok_or(Error::NotLeader)
+                let Policies { autopilot, link_reports, .. } = &*self.engine.policies();
+                let reasons = autopilot.role_reasons(&self.engine.view(), link_reports);
+                reasons.map(PeerResponse::Roles).ok_or(Error::NotLeader)
             }
-            PeerRequest::Positions if self.is_leader() => {
-                Ok(PeerResponse::Positions(self.raft().replication_statuses()))
+            PeerRequest::Positions if self.engine.view().is_leader() => {
+                Ok(PeerResponse::Positions(self.engine.raft().replication_statuses()))
             }
             _ => Err(Error::NotLeader),
         }

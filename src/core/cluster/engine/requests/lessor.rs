@@ -18,26 +18,32 @@ use solder_replica::{PeerRequest, PeerResponse};
 
 use crate::engine::{Engine, EngineRequest};
 
-impl Engine {
+/// Grants, renews and looks up leases.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaseRequests<'a> {
+    pub(super) engine: &'a Engine,
+}
+
+impl LeaseRequests<'_> {
     /// The TTL that a lease gets if `ttl_s` is requested.
-    pub(crate) fn granted_ttl_s(&self, ttl_s: i64) -> i64 {
-        self.state().leases.lessor.granted_ttl_s(ttl_s)
+    pub(crate) fn granted_ttl_s(self, ttl_s: i64) -> i64 {
+        self.engine.state().leases.lessor.granted_ttl_s(ttl_s)
     }
 
     /// All leases that this member knows.
-    pub(crate) fn lease_ids(&self) -> Vec<LeaseId> {
-        self.state().leases.lessor.ids()
+    pub(crate) fn ids(self) -> Vec<LeaseId> {
+        self.engine.state().leases.lessor.ids()
     }
 
     /// The remaining time and the granted TTL of a lease, according to this member's lessor.
-    pub(crate) fn local_time_to_live(&self, id: LeaseId) -> Option<(Duration, i64)> {
-        let leases = &self.state().leases;
+    pub(crate) fn local_time_to_live(self, id: LeaseId) -> Option<(Duration, i64)> {
+        let leases = &self.engine.state().leases;
         leases.lessor.time_to_live(id, leases.now())
     }
 
     /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no
     /// lease is granted.
-    pub(crate) async fn grant_internal_lease(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
+    pub(crate) async fn grant_internal(self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
         if ttl_s == 0 {
             return Ok((LeaseId::NONE, 0));
         }
@@ -47,17 +53,17 @@ impl Engine {
 
         // Propose this internally. Client commands wait while a cluster is being founded, and a
         // missing board may need the invitation that this lease is for.
-        self.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
+        self.engine.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
         Ok((lease, ttl_s))
     }
 
     /// Renews a lease. Returns the granted TTL, or `None` if the lease does not exist.
-    pub(crate) async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        Ok(self.renew_leases(&[id]).await?[0])
+    pub(crate) async fn renew(self, id: LeaseId) -> Result<Option<i64>, Error> {
+        Ok(self.renew_all(&[id]).await?[0])
     }
 
-    /// Like `renew_lease` for each lease, but the leases share their round trips.
-    pub(crate) async fn renew_leases(&self, ids: &[LeaseId]) -> Result<Vec<Option<i64>>, Error> {
+    /// Like `renew` for each lease, but the leases share their round trips.
+    pub(crate) async fn renew_all(self, ids: &[LeaseId]) -> Result<Vec<Option<i64>>, Error> {
         let mut ttls = Vec::new();
         for response in self.call_lessor(PeerRequest::KeepAlive, ids).await? {
             match response {
@@ -69,7 +75,7 @@ impl Engine {
     }
 
     /// Asks the leader for the remaining and the granted TTL of a lease, in seconds.
-    pub(crate) async fn lease_time_left(&self, id: LeaseId) -> Result<Option<(i64, i64)>, Error> {
+    pub(crate) async fn time_left(self, id: LeaseId) -> Result<Option<(i64, i64)>, Error> {
         match self.call_lessor(PeerRequest::TimeLeft, &[id]).await?.remove(0) {
             PeerResponse::TimeLeft(remaining) => Ok(remaining),
             response => Err(unexpected_response(&response)),
@@ -77,12 +83,12 @@ impl Engine {
     }
 
     /// The remaining TTL of a lease, or 0 if the lease does not exist.
-    pub(crate) async fn lease_remaining_s(&self, id: LeaseId) -> Result<i64, Error> {
-        Ok(self.leases_remaining_s(&[id]).await?[0])
+    pub(crate) async fn remaining_s(self, id: LeaseId) -> Result<i64, Error> {
+        Ok(self.all_remaining_s(&[id]).await?[0])
     }
 
-    /// Like `lease_remaining_s` for each lease, but the leases share their round trips.
-    pub(crate) async fn leases_remaining_s(&self, ids: &[LeaseId]) -> Result<Vec<i64>, Error> {
+    /// Like `remaining_s` for each lease, but the leases share their round trips.
+    pub(crate) async fn all_remaining_s(self, ids: &[LeaseId]) -> Result<Vec<i64>, Error> {
         let mut times = Vec::new();
         for response in self.call_lessor(PeerRequest::TimeLeft, ids).await? {
             match response {
@@ -96,35 +102,36 @@ impl Engine {
 
     /// Sends one request for each lease to the leader.
     async fn call_lessor(
-        &self,
+        self,
         request: fn(LeaseId) -> PeerRequest,
         ids: &[LeaseId],
     ) -> Result<Vec<PeerResponse>, Error> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        self.check_intact()?;
-        self.state().check_no_conflict()?;
+        self.engine.check_intact()?;
+        self.engine.check_no_conflict()?;
 
         let requests: Vec<PeerRequest> = ids.iter().copied().map(request).collect();
-        self.call_leader_batch(&requests).await
+        self.engine.peer_calls().call_leader_batch(&requests).await
     }
 
     /// On the leader: the remaining and the granted TTL of a lease, in seconds.
     pub(super) async fn time_left_as_leader(
-        &self,
+        self,
         id: LeaseId,
     ) -> Result<Option<(i64, i64)>, Error> {
         // As in etcd, the leader responds without contacting the other members.
-        if !self.is_leader() || !self.is_lessor_promoted() {
+        if !self.engine.view().is_leader() || !self.is_lessor_promoted() {
             self.confirm_leadership().await?;
         }
 
         // A follower can apply a grant, and tell its client, before the leader has applied it.
-        let commit = self.raft().commit();
-        let is_known =
-            || self.raft().applied_index() >= commit || self.local_time_to_live(id).is_some();
-        self.with_request_timeout(self.wait_until(is_known)).await?;
+        let commit = self.engine.raft().commit();
+        let is_known = || {
+            self.engine.raft().applied_index() >= commit || self.local_time_to_live(id).is_some()
+        };
+        self.engine.with_request_timeout(self.engine.wait_until(is_known)).await?;
 
         let Some((remaining, granted_ttl_s)) = self.local_time_to_live(id) else { return Ok(None) };
         Ok(Some((remaining.as_secs() as i64, granted_ttl_s)))
@@ -134,51 +141,52 @@ impl Engine {
     /// a lease has expired but is not revoked yet, this renews the others, waits for the result and
     /// tries again.
     pub(super) async fn keep_alive_as_leader(
-        &self,
+        self,
         ids: &[LeaseId],
     ) -> Result<Vec<Option<i64>>, Error> {
         loop {
             self.confirm_leadership().await?;
-            let Renewals { ttls, expiring, checkpoint } = self.with_state(|state| {
+            let Renewals { ttls, expiring, checkpoint } = self.engine.with_state(|state| {
                 let now = state.leases.now();
                 Renewals::attempt(&mut state.leases.lessor, ids, now)
             })?;
 
             if let Some(command) = checkpoint {
-                self.request(|slot| EngineRequest::Lease(command, slot)).await?;
+                self.engine.request(|slot| EngineRequest::Lease(command, slot)).await?;
             }
             if expiring.is_empty() {
                 let renewed = ttls.iter().flatten().count();
-                self.with_state(|state| state.metrics.lease_renewals += renewed as u64);
+                self.engine.with_state(|state| state.metrics.lease_renewals += renewed as u64);
                 return Ok(ttls);
             }
 
             let decided =
-                self.wait_until(|| !expiring.iter().any(|&id| self.is_lease_expiring(id)));
-            self.with_request_timeout(decided).await?;
+                self.engine.wait_until(|| !expiring.iter().any(|&id| self.is_lease_expiring(id)));
+            self.engine.with_request_timeout(decided).await?;
         }
     }
 
     /// Confirms that this member is the leader, then waits until its lessor is promoted.
-    pub(super) async fn confirm_leadership(&self) -> Result<(), Error> {
-        if !self.is_leader() {
+    pub(super) async fn confirm_leadership(self) -> Result<(), Error> {
+        if !self.engine.view().is_leader() {
             return Err(Error::NotLeader);
         }
-        self.read_barrier().await?;
+        self.engine.read_barrier().await?;
 
-        let decided = self.wait_until(|| !self.is_leader() || self.is_lessor_promoted());
-        self.with_request_timeout(decided).await?;
+        let decided =
+            self.engine.wait_until(|| !self.engine.view().is_leader() || self.is_lessor_promoted());
+        self.engine.with_request_timeout(decided).await?;
 
         if self.is_lessor_promoted() { Ok(()) } else { Err(Error::NotLeader) }
     }
 
-    fn is_lease_expiring(&self, id: LeaseId) -> bool {
-        let leases = &self.state().leases;
+    fn is_lease_expiring(self, id: LeaseId) -> bool {
+        let leases = &self.engine.state().leases;
         leases.lessor.is_expiring(id, leases.now())
     }
 
-    fn is_lessor_promoted(&self) -> bool {
-        self.state().leases.lessor.leader_term().is_some()
+    fn is_lessor_promoted(self) -> bool {
+        self.engine.state().leases.lessor.leader_term().is_some()
     }
 }
 

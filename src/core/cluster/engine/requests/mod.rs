@@ -1,16 +1,46 @@
-//! The requests that other tasks can make to the engine, as methods on `Engine`.
+//! What other tasks can ask of the engine. This code runs in the caller's task, between turns.
+//!
+//! `Engine` itself has the two basic requests: `proposals` and `queries`. Everything else is built
+//! on those, and has its own type or functions.
 
 pub(super) mod bulk_writes;
 mod checks;
 mod hot_keys;
 pub(crate) mod internal_keys;
-mod key_checksum;
 mod large_commands;
 mod leader_requests;
 mod lessor;
+pub(super) mod peer_calls;
 mod proposals;
 mod queries;
-mod quotas;
-pub(super) mod range;
-mod serializable_txn;
+pub(crate) mod quotas;
+pub(crate) mod range;
+pub(crate) mod serializable_txn;
+pub(super) mod trace;
 pub(super) mod watches;
+
+use std::rc::Rc;
+
+use self::checks::StorageChecks;
+use self::internal_keys::InternalKeys;
+use self::lessor::LeaseRequests;
+use self::peer_calls::PeerCalls;
+use super::Engine;
+
+impl Engine {
+    pub(crate) fn checks(&self) -> StorageChecks<'_> {
+        StorageChecks { engine: self }
+    }
+
+    pub(crate) fn internal_keys<'a>(self: &'a Rc<Self>) -> InternalKeys<'a> {
+        InternalKeys { engine: self }
+    }
+
+    pub(crate) fn leases(&self) -> LeaseRequests<'_> {
+        LeaseRequests { engine: self }
+    }
+
+    pub(crate) fn peer_calls(&self) -> PeerCalls<'_> {
+        PeerCalls { engine: self }
+    }
+}

@@ -15,7 +15,10 @@ use solder_base::types::{
 };
 use solder_mvcc::store;
 
-use crate::engine::state::command_name;
+use super::large_commands::prepare_large;
+use super::quotas::check_quota;
+use crate::engine::names::command_name;
+use crate::engine::policy::formation;
 use crate::engine::{Applied, Engine, EngineRequest, Proposer};
 use crate::threads::flush_scheduler::BULK_WRITE_BYTES;
 
@@ -36,7 +39,7 @@ impl Engine {
 
             // Fail early, because a board with a full disk may never receive the entries that
             // `wait_formed` waits for.
-            if needs_quota(command) && !self.has_disk_space() {
+            if needs_quota(command) && !self.view().has_disk_space() {
                 return Err(Error::NoSpace);
             }
             self.wait_formed().await?;
@@ -62,7 +65,7 @@ impl Engine {
 
         // etcd checks the quota before anything else.
         if needs_quota(command) {
-            self.check_quota(command, data.len() as u64).await?;
+            check_quota(self, command, data.len() as u64).await?;
         }
 
         self.propose_encoded(command, data).await
@@ -95,11 +98,8 @@ impl Engine {
         let data = self.encode(&command, auth_revision);
         let bytes = data.len() as u64;
 
-        let is_allowed = self.with_state(|state| {
-            let reserve = &mut state.storage.quota.reserve;
-            reserve.refill(state.metrics.compacted);
-            reserve.try_spend(purpose, bytes, state.metrics.revision)
-        });
+        let is_allowed = self
+            .with_policies(|policies, view| policies.quotas.spend_reserve(view, purpose, bytes));
         if !is_allowed {
             return Err(Error::NoSpace);
         }
@@ -109,7 +109,7 @@ impl Engine {
             Ok(applied) => Ok(applied.map(unnest)),
             Err(error) => {
                 if is_refundable(&error) {
-                    self.with_state(|state| state.storage.quota.reserve.refund(purpose, bytes));
+                    self.policies_mut().quotas.refund_reserve(purpose, bytes);
                 }
                 Err(error)
             }
@@ -121,12 +121,12 @@ impl Engine {
         command: &Command,
         data: Bytes,
     ) -> Result<Applied, Error> {
-        self.state().check_no_conflict()?;
+        self.check_no_conflict()?;
         store::check(command)?;
         if data.len() > limits::COMMAND_BYTES_MAX || command.level() == Command::LARGE_LEVEL {
             // Boxed, because few commands are large.
-            Box::pin(self.prepare_large(command, data.len() as u64)).await?;
-        } else if !self.is_supported_by_all(command) {
+            Box::pin(prepare_large(self, command, data.len() as u64)).await?;
+        } else if !self.view().is_supported_by_all(command) {
             return Err(Error::NotCapable);
         }
 
@@ -136,7 +136,7 @@ impl Engine {
         if bytes < BULK_WRITE_BYTES {
             return write.await;
         }
-        Box::pin(self.schedule_bulk_write(bytes, write)).await
+        Box::pin(self.budgets.bulk_writes.schedule(self, bytes, write)).await
     }
 
     /// Proposes a membership change once. `info` is stored with the change.
@@ -163,18 +163,20 @@ impl Engine {
     /// still missing.
     async fn wait_formed(&self) -> Result<(), Error> {
         // A board that has just joined may not know yet that the cluster is still forming.
-        if !self.state().has_cluster_state() {
+        if !self.policies().formation.is_known(&self.view()) {
             self.read_barrier().await?;
-            self.with_state(|state| state.set_has_cluster_state());
+            self.policies_mut().formation.on_up_to_date();
         }
-        if self.missing_boards().is_none() {
+
+        let missing_boards = || formation::missing_boards(&self.view());
+        if missing_boards().is_none() {
             return Ok(());
         }
 
-        let formed = self.wait_until(|| self.missing_boards().is_none());
-        within(FORMATION_TIMEOUT.min(self.request_timeout()), formed).await;
+        let formed = self.wait_until(|| missing_boards().is_none());
+        within(FORMATION_TIMEOUT.min(self.timing().request_timeout), formed).await;
 
-        match self.missing_boards() {
+        match missing_boards() {
             Some((missing, size)) => Err(Error::StillForming { missing, size }),
             None => Ok(()),
         }

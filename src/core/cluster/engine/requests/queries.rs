@@ -3,11 +3,8 @@
 //! A *query* is a closure that reads the store. Each query needs a permit, which bounds the store
 //! thread's queue.
 
-use std::rc::Rc;
-use std::time::Duration;
-
 use solder_base::budget::BudgetPermit;
-use solder_base::types::{Error, Revision};
+use solder_base::types::Error;
 use solder_mvcc::store::ReadError;
 
 use super::range::reserve;
@@ -19,7 +16,7 @@ use crate::threads::store_thread::{StoreJob, StoreThread};
 impl Engine {
     /// Runs a query on the store as it is now.
     pub(crate) async fn query<T: Send + 'static>(
-        self: &Rc<Self>,
+        &self,
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
@@ -32,7 +29,7 @@ impl Engine {
 
     /// Like `query`, but for a further slice of a long read. Other queries may overtake it.
     pub(crate) async fn scan<T: Send + 'static>(
-        self: &Rc<Self>,
+        &self,
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
@@ -44,11 +41,11 @@ impl Engine {
 
     /// Like `query`, but only once the store has everything that was acknowledged before this call.
     pub(super) async fn query_linearizable<T: Send + 'static>(
-        self: &Rc<Self>,
+        &self,
         work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
-        self.state().check_no_conflict()?;
+        self.check_no_conflict()?;
 
         let (query, reply) = oneshot::query(work);
         self.submit(EngineRequest::Read(query));
@@ -74,16 +71,16 @@ impl Engine {
         self.check_intact()
     }
 
-    /// Waits until everything that was acknowledged before this call can be read here.
-    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
-        self.state().check_no_conflict()?;
-        self.request(EngineRequest::Barrier).await
+    /// Fails while this member's data is in conflict with another member's.
+    pub(super) fn check_no_conflict(&self) -> Result<(), Error> {
+        let state = self.state();
+        state.policies.conflicts.check_no_conflict(&state.view)
     }
 
-    /// How long ago a revision was created, or `None` if this member did not observe it.
-    pub(crate) fn revision_age(&self, revision: Revision) -> Option<Duration> {
-        let created_at = self.with_state(|state| state.revision_time(revision))?;
-        Some(created_at.elapsed())
+    /// Waits until everything that was acknowledged before this call can be read here.
+    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+        self.check_no_conflict()?;
+        self.request(EngineRequest::Barrier).await
     }
 
     /// Starts writing all pending changes to the database.

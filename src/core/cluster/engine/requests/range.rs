@@ -29,7 +29,7 @@ use solder_mvcc::store::{
     RangeCursor, RangeSlice, ReadError, RecordRef, RevRecord, SliceLimits, Store,
 };
 
-use super::hot_keys::HotKeyRead;
+use super::hot_keys::{HotKeyRead, read_hot_key};
 use crate::engine::Engine;
 use crate::threads::pins::HistoryPin;
 use crate::threads::store_thread::StoreThread;
@@ -119,7 +119,7 @@ impl RangeReader {
         build_cursor: CursorBuilder,
     ) -> Result<RangeReader, Error> {
         let started_at = Instant::now();
-        let cached = engine.read_hot_key(&request, serializable, build_cursor).await;
+        let cached = read_hot_key(engine, &request, serializable, build_cursor).await;
 
         // The request is copied because it may be read twice. That is cheap: a range is two
         // reference counts.
@@ -321,7 +321,7 @@ impl RangeReader {
     pub async fn rewind(&mut self) -> Result<(), Error> {
         // Measuring has already rewound the cursor, if there is one.
         if self.remaining.is_none() {
-            *self = self.engine.range_at(self.range.clone()).await?;
+            *self = range_at(&self.engine, self.range.clone()).await?;
         }
         Ok(())
     }
@@ -432,77 +432,72 @@ fn revision_to_pin(at: KeyRev) -> Revision {
 
 fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
     let took = started_at.elapsed();
-    let Some(suppressed) = engine.with_state(|state| state.record_if_slow(took)) else { return };
+    let slow = engine.with_policies(|policies, view| policies.slow_requests.record(view, took));
+    let Some(suppressed) = slow else { return };
 
-    let stage = engine.state().slowest_read_stage(started_at);
     log::warn!(
-        "slow request: range {:?} to {:?} took {} ms to return its first results. \
-         {stage}{suppressed}",
+        "slow request: range {:?} to {:?} took {} ms to return its first results{suppressed}",
         range.key,
         range.range_end,
         took.as_millis()
     );
 }
 
-impl Engine {
-    /// Reads a range for the response to a write, such as the keys that a delete has removed. The
-    /// caller must still hold the write's `Applied`, which pins that history.
-    pub(crate) async fn range_at(self: &Rc<Self>, at: RangeAt) -> Result<RangeReader, Error> {
-        let first_slice_query = |bytes_max: u64| {
-            let at = at.clone();
-            move |thread: &mut StoreThread| {
-                read_first(thread, at, RangeCursor::for_client, bytes_max)
-            }
-        };
+/// Reads a range for the response to a write, such as the keys that a delete has removed. The
+/// caller must still hold the write's `Applied`, which pins that history.
+pub(crate) async fn range_at(engine: &Rc<Engine>, at: RangeAt) -> Result<RangeReader, Error> {
+    let first_slice_query = |bytes_max: u64| {
+        let at = at.clone();
+        move |thread: &mut StoreThread| read_first(thread, at, RangeCursor::for_client, bytes_max)
+    };
 
-        let initial = self.query(first_slice_query(unreserved_limit(self))).await?;
-        let reread = async || self.query(first_slice_query(u64::MAX)).await;
-        RangeReader::new(self, initial, reread).await
+    let initial = engine.query(first_slice_query(unreserved_limit(engine))).await?;
+    let reread = async || engine.query(first_slice_query(u64::MAX)).await;
+    RangeReader::new(engine, initial, reread).await
+}
+
+/// Like `range_at`, but reads several small ranges completely, with one query and one share.
+/// Returns `None` if they must be read one by one.
+pub(crate) async fn small_ranges_at(
+    engine: &Rc<Engine>,
+    ranges: &[&RangeAt],
+) -> Result<Option<(Vec<RangeSlice>, Option<BudgetPermit>)>, Error> {
+    let read = |bytes_max: u64| {
+        let ranges = ranges.iter().copied().cloned().collect();
+        engine.query(move |store_thread| read_batch(store_thread.store(), ranges, bytes_max))
+    };
+
+    let Some(initial) = read(unreserved_limit(engine)).await? else { return Ok(None) };
+    let share = reserve_response(engine, initial.bytes).await?;
+    let slices = match initial.data {
+        Some(slices) => Some(slices),
+        None => read(u64::MAX).await?.and_then(|batch| batch.data),
+    };
+    Ok(slices.map(|slices| (slices, share)))
+}
+
+/// Like `range_at`, but reads one record, such as the previous value of a put. A large record
+/// is returned with its memory share.
+pub(crate) async fn record_at(
+    engine: &Rc<Engine>,
+    at: KeyRev,
+) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
+    let read = |bytes_max: u64| {
+        engine.query(move |store_thread| {
+            let found = store_thread.store().record(at)?;
+            let bytes = found.as_ref().map_or(0, RevRecord::weight_bytes);
+            let data = if bytes <= bytes_max { Some(found) } else { None };
+            Ok(SliceRead { bytes, data })
+        })
+    };
+
+    let mut result = read(unreserved_limit(engine)).await?;
+    let share = reserve_response(engine, result.bytes).await?;
+    if result.data.is_none() {
+        result = read(u64::MAX).await?;
     }
 
-    /// Like `range_at`, but reads several small ranges completely, with one query and one share.
-    /// Returns `None` if they must be read one by one.
-    pub(crate) async fn small_ranges_at(
-        self: &Rc<Self>,
-        ranges: &[&RangeAt],
-    ) -> Result<Option<(Vec<RangeSlice>, Option<BudgetPermit>)>, Error> {
-        let read = |bytes_max: u64| {
-            let ranges = ranges.iter().copied().cloned().collect();
-            self.query(move |store_thread| read_batch(store_thread.store(), ranges, bytes_max))
-        };
-
-        let Some(initial) = read(unreserved_limit(self)).await? else { return Ok(None) };
-        let share = reserve_response(self, initial.bytes).await?;
-        let slices = match initial.data {
-            Some(slices) => Some(slices),
-            None => read(u64::MAX).await?.and_then(|batch| batch.data),
-        };
-        Ok(slices.map(|slices| (slices, share)))
-    }
-
-    /// Like `range_at`, but reads one record, such as the previous value of a put. A large record
-    /// is returned with its memory share.
-    pub(crate) async fn record(
-        self: &Rc<Self>,
-        at: KeyRev,
-    ) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
-        let read = |bytes_max: u64| {
-            self.query(move |store_thread| {
-                let found = store_thread.store().record(at)?;
-                let bytes = found.as_ref().map_or(0, RevRecord::weight_bytes);
-                let data = if bytes <= bytes_max { Some(found) } else { None };
-                Ok(SliceRead { bytes, data })
-            })
-        };
-
-        let mut result = read(unreserved_limit(self)).await?;
-        let share = reserve_response(self, result.bytes).await?;
-        if result.data.is_none() {
-            result = read(u64::MAX).await?;
-        }
-
-        // If it is missing, the caller has dropped its `Applied`, or waited too long.
-        let record = result.data.flatten().ok_or(Error::Timeout)?;
-        Ok((record, share))
-    }
+    // If it is missing, the caller has dropped its `Applied`, or waited too long.
+    let record = result.data.flatten().ok_or(Error::Timeout)?;
+    Ok((record, share))
 }

@@ -11,71 +11,70 @@ use solder_base::types::{
 };
 use solder_mvcc::store::RecordRef;
 
+use super::range::range_at;
 use crate::engine::{Applied, Engine};
 
-impl Engine {
-    /// Every operation of `txn` must be a range.
-    pub(crate) async fn serializable_txn(
-        self: &Rc<Self>,
-        txn: &TxnRequest,
-    ) -> Result<Applied, Error> {
-        check_visible(txn)?;
+/// Every operation of `txn` must be a range.
+pub(crate) async fn serializable_txn(
+    engine: &Rc<Engine>,
+    txn: &TxnRequest,
+) -> Result<Applied, Error> {
+    check_visible(txn)?;
 
-        let pinning = self.query(|thread| {
-            let revision = thread.store().revision();
-            Ok((revision, thread.store().compacted(), thread.pin(revision)))
-        });
-        let (revision, compacted, pin) = pinning.await?;
+    let pinning = engine.query(|thread| {
+        let revision = thread.store().revision();
+        Ok((revision, thread.store().compacted(), thread.pin(revision)))
+    });
+    let (revision, compacted, pin) = pinning.await?;
 
-        let succeeded = self.compares_hold(&txn.compare, revision).await?;
-        let branch = if succeeded { &txn.success } else { &txn.failure };
+    let succeeded = compares_hold(engine, &txn.compare, revision).await?;
+    let branch = if succeeded { &txn.success } else { &txn.failure };
 
-        let mut parts = Vec::with_capacity(branch.len());
-        for request in branch.iter().map(expect_range) {
-            let at = read_position(request.revision, revision, compacted)?;
-            let range = RangeAt { request: request.clone(), at };
-            parts.push(OpOutcome::Range { revision, range });
-        }
-
-        let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, parts });
-        self.with_state(|state| state.metrics.operations.record(&outcome));
-        Ok(Applied { outcome, _pin: Some(Rc::new(pin)) })
+    let mut parts = Vec::with_capacity(branch.len());
+    for request in branch.iter().map(expect_range) {
+        let at = read_position(request.revision, revision, compacted)?;
+        let range = RangeAt { request: request.clone(), at };
+        parts.push(OpOutcome::Range { revision, range });
     }
 
-    async fn compares_hold(
-        self: &Rc<Self>,
-        compares: &[Compare],
-        revision: Revision,
-    ) -> Result<bool, Error> {
-        for compare in compares {
-            if !self.compare_holds(compare, revision).await? {
-                return Ok(false);
-            }
+    let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, parts });
+    engine.with_state(|state| state.metrics.operations.record(&outcome));
+    Ok(Applied { outcome, _pin: Some(Rc::new(pin)) })
+}
+
+async fn compares_hold(
+    engine: &Rc<Engine>,
+    compares: &[Compare],
+    revision: Revision,
+) -> Result<bool, Error> {
+    for compare in compares {
+        if !compare_holds(engine, compare, revision).await? {
+            return Ok(false);
         }
-        Ok(true)
     }
+    Ok(true)
+}
 
-    /// A comparison holds if it holds for every key in its range.
-    async fn compare_holds(
-        self: &Rc<Self>,
-        compare: &Compare,
-        revision: Revision,
-    ) -> Result<bool, Error> {
-        let request = RangeRequest {
-            range: compare.range.clone(),
-            keys_only: !matches!(compare.value, CompareValue::Value(_)),
-            ..RangeRequest::default()
-        };
-        let mut reader = self.range_at(RangeAt { request, at: KeyRev::end_of(revision) }).await?;
+/// A comparison holds if it holds for every key in its range.
+async fn compare_holds(
+    engine: &Rc<Engine>,
+    compare: &Compare,
+    revision: Revision,
+) -> Result<bool, Error> {
+    let request = RangeRequest {
+        range: compare.range.clone(),
+        keys_only: !matches!(compare.value, CompareValue::Value(_)),
+        ..RangeRequest::default()
+    };
+    let mut reader = range_at(engine, RangeAt { request, at: KeyRev::end_of(revision) }).await?;
 
-        loop {
-            let slice = reader.next().await?;
-            if !slice.rows.iter().all(|row| holds_for_row(compare, row)) {
-                return Ok(false);
-            }
-            if let Some(end) = slice.end {
-                return Ok(end.count > 0 || compare.holds_without_key());
-            }
+    loop {
+        let slice = reader.next().await?;
+        if !slice.rows.iter().all(|row| holds_for_row(compare, row)) {
+            return Ok(false);
+        }
+        if let Some(end) = slice.end {
+            return Ok(end.count > 0 || compare.holds_without_key());
         }
     }
 }

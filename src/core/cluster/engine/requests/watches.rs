@@ -53,7 +53,7 @@ impl WatchStream {
     pub(crate) fn open(engine: &Rc<Engine>) -> WatchStream {
         let stream = engine.with_state(|state| {
             // A stream that is opened during a repair has ended already, and is never closed.
-            if state.is_repairing() { StreamId(0) } else { state.watches.hub.open_stream() }
+            if state.view.is_repairing() { StreamId(0) } else { state.watches.hub.open_stream() }
         });
         WatchStream {
             engine: engine.clone(),
@@ -222,14 +222,13 @@ impl WatchStream {
     /// Calls `action`, and wakes the engine if the hub now needs to read history.
     /// Returns `None` if damage to the store has ended this stream.
     fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> Option<T> {
-        if self.engine.is_repairing() || self.engine.state().watches.generation != self.generation {
+        let state = &mut *self.engine.state.borrow_mut();
+        if state.view.is_repairing() || state.watches.generation != self.generation {
             return None;
         }
 
-        let result = self.engine.with_state(|state| action(&mut state.watches));
-
-        let has_scan = self.engine.state().watches.hub.has_scan();
-        if has_scan {
+        let result = action(&mut state.watches);
+        if state.watches.hub.has_scan() {
             self.engine.schedule_turn();
         }
         Some(result)

@@ -1,22 +1,81 @@
-//! Halts the member after a [`StorageFailure`].
+//! Stops a member whose storage is unusable: until a damaged store is repaired (see
+//! `policy::repair`), or for good after a [`StorageFailure`].
 //!
 //! After a failed write or sync, it is unknown what the disk holds. The member must therefore never
-//! vote or acknowledge an entry again. It leaves the cluster as a crashed member does, and rejects
-//! requests as a member with a damaged store does. Only a restart finds out what is durable.
+//! vote or acknowledge an entry again. It *halts*: it leaves the cluster as a crashed member does,
+//! and rejects requests as a member with a damaged store does. Only a restart finds out what is
+//! durable.
 
+use std::time::Instant;
+
+use solder_base::types::Revision;
 use solder_replica::{Effect, Event};
 
 use super::{EngineState, Stage};
 use crate::board::storage_failure::StorageFailure;
+use crate::engine::policy::repair::RecheckSchedule;
+use crate::engine::policy::revision_times::RevisionTimes;
 use crate::engine::{EngineEvent, FatalError};
 use crate::threads::reports::ThreadError;
 use crate::threads::store_thread::StoreJob;
 
+/// Damage.
 impl EngineState {
-    pub(crate) fn has_storage_failed(&self) -> bool {
-        self.storage.failure.is_some()
+    /// Rejects all requests until the store is repaired.
+    pub(super) fn stop_serving(&mut self) {
+        self.view.storage.repairing_since.get_or_insert_with(Instant::now);
+        self.policies.conflicts.on_store_damaged();
+        self.watches.wake_all();
     }
 
+    pub(crate) fn on_damaged_at_start(&mut self, crashed_rechecks: u32) {
+        self.stop_serving();
+        self.outbox.events.push_back(EngineEvent::StoreDamaged);
+
+        let now = Instant::now();
+        self.policies.recheck = RecheckSchedule::after_attempts(crashed_rechecks);
+        self.policies.recheck.on_damaged(now);
+        self.request_due_recheck(now);
+    }
+
+    pub(super) fn on_store_damaged(&mut self) {
+        self.stop_serving();
+        self.policies.transfers.abandon_incoming();
+
+        let now = Instant::now();
+        self.policies.repair.on_damaged(now);
+        if self.policies.repair.delay().is_some() {
+            self.view.replica.set_auto_repair(false);
+        }
+        self.step(Event::StoreDamaged);
+        self.policies.recheck.on_damaged(now);
+        self.request_due_recheck(now);
+        self.outbox.events.push_back(EngineEvent::StoreDamaged);
+    }
+
+    /// Called at each tick.
+    pub(super) fn continue_repair(&mut self, now: Instant) {
+        if self.policies.repair.take_delay_over(now) {
+            self.view.replica.set_auto_repair(self.view.options.recovery.auto_repair);
+        }
+        self.request_due_recheck(now);
+    }
+
+    fn request_due_recheck(&mut self, now: Instant) {
+        if let Some(scope) = self.policies.recheck.take_due(&self.view, now) {
+            self.outbox.to_store.push(StoreJob::Recheck(scope));
+        }
+    }
+
+    pub(super) fn on_store_repaired(&mut self, revision: Revision, compacted: Revision) {
+        self.view.storage.repairing_since = None;
+        self.policies.revision_times = RevisionTimes::default();
+        self.watches.reset(revision, compacted);
+    }
+}
+
+/// Failure.
+impl EngineState {
     /// Returns an error, which ends the process, unless the storage is at fault.
     pub(super) fn on_thread_failed(&mut self, error: &ThreadError) -> Result<(), FatalError> {
         let failure = match error {
@@ -31,15 +90,15 @@ impl EngineState {
 
     /// At the end of the turn, the event loop also closes the WAL and the connections to peers.
     pub(crate) fn halt(&mut self, failure: StorageFailure) {
-        if self.has_storage_failed() {
+        if self.view.has_storage_failed() {
             return;
         }
         self.step_batched_proposals();
-        self.storage.failure = Some(failure);
+        self.view.storage.failure = Some(failure);
         self.stop_serving();
-        self.storage.transfers.abandon_incoming();
+        self.policies.transfers.abandon_incoming();
 
-        let effects = self.replica.halt();
+        let effects = self.view.replica.halt();
         self.finish_step(Stage::Queue, effects);
         // No flush will end the wait of deferred writes, so let the replica reject them.
         self.set_store_space(true);
@@ -50,7 +109,7 @@ impl EngineState {
 
     /// A halted replica still rejects requests, so that each request gets its result.
     pub(super) fn may_step(&self, event: &Event) -> bool {
-        !self.has_storage_failed()
+        !self.view.has_storage_failed()
             || matches!(
                 event,
                 Event::Propose { .. }
@@ -61,6 +120,6 @@ impl EngineState {
     }
 
     pub(super) fn may_execute(&self, effect: &Effect) -> bool {
-        !self.has_storage_failed() || matches!(effect, Effect::Respond { .. })
+        !self.view.has_storage_failed() || matches!(effect, Effect::Respond { .. })
     }
 }

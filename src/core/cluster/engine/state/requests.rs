@@ -1,8 +1,7 @@
 //! Passes requests to the replica, and delivers its results to the tasks that wait for them.
 //!
-//! The *replica* is the Raft state machine. It produces exactly one result for each request. A
-//! write is *deferred* while the store holds too many pending changes, which are applied in memory
-//! but not flushed to the database yet.
+//! The replica produces exactly one result for each request. A write is *deferred* while the store
+//! holds too many pending changes (see `storage`).
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -13,20 +12,20 @@ use solder_replica::autopilot::MembershipStep;
 use solder_replica::{Event, RequestId, RequestResult};
 
 use super::EngineState;
-use super::slow_requests::RequestTimings;
-use super::trace::SharedRecorder;
+use crate::engine::names::command_name;
+use crate::engine::policy::admission;
 use crate::engine::{Applied, EngineRequest, Proposer};
-use crate::threads::oneshot::{Query, ResultSlot};
+use crate::threads::oneshot::{Query, ResultSlot, Slot};
 use crate::threads::pins::HistoryPin;
 use crate::threads::store_thread::{StoreJob, revision_to_pin};
 
 /// The recipient of the replica's result for a request.
 pub(super) enum RequestWaiter {
     Proposal(Proposer),
-    /// A linearizable read, and when it was submitted.
-    Read(Box<dyn Query>, Instant),
-    /// A task that reads for itself once Raft has confirmed the read, and when it began to wait.
-    Barrier(ResultSlot<()>, Instant),
+    /// A linearizable read.
+    Read(Box<dyn Query>),
+    /// A task that reads for itself once Raft has confirmed the read.
+    Barrier(ResultSlot<()>),
     /// A command of the lessor, which tracks the leases' deadlines, and any task that waits for it.
     Lease(Command, Option<ResultSlot<()>>),
     /// The read that confirms leadership before the lessor starts to renew and expire leases.
@@ -41,7 +40,7 @@ pub(super) enum RequestWaiter {
 #[derive(Default)]
 pub(super) struct Requests {
     pub(super) waiting: HashMap<RequestId, RequestWaiter>,
-    pub(super) last_id: u64,
+    last_id: u64,
     /// The proposals of this turn that the replica has not seen yet. See `EngineState::step`.
     pub(super) batched_proposals: Vec<Event>,
     /// Proposals that are waiting until the store can accept more pending changes.
@@ -49,34 +48,39 @@ pub(super) struct Requests {
     /// Keeps the history that the current batch of outcomes refers to readable despite a
     /// compaction.
     pub(super) pin: Option<Rc<HistoryPin>>,
-    pub(super) timings: RequestTimings,
-    pub(super) traces: Vec<SharedRecorder>,
+}
+
+impl Requests {
+    /// The id that `EngineState::submit` assigns next.
+    fn next_id(&self) -> RequestId {
+        RequestId(self.last_id + 1)
+    }
 }
 
 impl EngineState {
     pub(super) fn handle_request(&mut self, incoming: EngineRequest) {
         let is_write = proposer_of(&incoming).is_some();
-        if is_write && !self.storage.store_has_space {
+        if is_write && !self.view.storage.store_has_space {
             self.defer(incoming);
             return;
         }
 
         match incoming {
-            EngineRequest::Barrier(slot) if self.is_repairing() => slot.put(Err(Error::NotReady)),
+            EngineRequest::Barrier(slot) if self.view.is_repairing() => {
+                slot.put(Err(Error::NotReady))
+            }
             EngineRequest::Propose(data, proposer) => {
                 let event = |request| Event::Propose { request, data };
                 self.submit(RequestWaiter::Proposal(proposer), event);
             }
-            EngineRequest::Read(query) if !self.can_read_locally() => {
-                self.submit_read(RequestWaiter::Read(query, Instant::now()))
+            EngineRequest::Read(query) if !self.view.can_read_locally() => {
+                self.submit_read(RequestWaiter::Read(query))
             }
             EngineRequest::Read(query) | EngineRequest::ReadLocal(query) => {
                 self.outbox.to_store.push(StoreJob::Query(query))
             }
-            EngineRequest::Barrier(slot) if self.can_read_locally() => slot.put(Ok(())),
-            EngineRequest::Barrier(slot) => {
-                self.submit_read(RequestWaiter::Barrier(slot, Instant::now()))
-            }
+            EngineRequest::Barrier(slot) if self.view.can_read_locally() => slot.put(Ok(())),
+            EngineRequest::Barrier(slot) => self.submit_read(RequestWaiter::Barrier(slot)),
             EngineRequest::ChangeMembers(change, info, proposer) => {
                 self.change_members(change, info, proposer);
             }
@@ -88,14 +92,14 @@ impl EngineState {
             EngineRequest::Store(job) => self.outbox.to_store.push(job),
             EngineRequest::SendToPeer(message) => self.outbox.to_peers.push(message),
             EngineRequest::Traced(recorder, request) => {
-                recorder.borrow_mut().follow(self, &request);
+                recorder.borrow_mut().follow(&self.view, &request, self.requests.next_id());
                 self.handle_request(*request);
             }
         }
     }
 
     fn change_members(&mut self, change: MembershipChange, info: Bytes, proposer: Proposer) {
-        if let Some(reason) = self.rejection_reason(change, &info) {
+        if let Some(reason) = admission::rejection_reason(&self.view, change, &info) {
             proposer.slot.put(Err(reason.into()));
             return;
         }
@@ -104,26 +108,25 @@ impl EngineState {
         self.submit(RequestWaiter::Proposal(proposer), event);
     }
 
-    /// Returns whether linearizable reads can skip Raft because this is the only member. Reads then
-    /// need not wait for committed entries that cannot be applied while the disk is full.
-    ///
-    /// This is safe because a sole member has applied every acknowledged write. No other member
-    /// could have acknowledged one, and once an entry of the current term is applied, so are all
-    /// entries of earlier terms. A removed member may have acknowledged writes before its removal,
-    /// so its row must be gone too, which happens when the removal is applied.
-    pub(crate) fn can_read_locally(&self) -> bool {
-        let is_sole_member = self.is_alone() && !self.member_table.has_other_rows(self.id());
-        if !is_sole_member || !self.is_leader() {
-            return false;
-        }
+    /// Proposes a command for which no client waits.
+    pub(crate) fn propose_internal(&mut self, command: &Command) {
+        self.assert_supported(command);
 
-        let node = self.replica.node();
-        node.term_at(node.applied_index()) == Some(node.term())
+        let proposer = Proposer::new(command_name(command), Slot::new());
+        self.handle_request(EngineRequest::Propose(command.encode(), proposer));
+    }
+
+    /// A member with an older version would fail on a command that it does not know.
+    pub(super) fn assert_supported(&self, command: &Command) {
+        assert!(
+            self.view.is_supported_by_all(command),
+            "proposed {command:?}, which a member does not support"
+        );
     }
 
     /// Queues a write until a flush has reduced the pending changes.
     fn defer(&mut self, incoming: EngineRequest) {
-        if self.requests.deferred.len() < self.options.limits.requests_max {
+        if self.requests.deferred.len() < self.view.options.limits.requests_max {
             self.requests.deferred.push_back(incoming);
         } else if let Some(proposer) = proposer_of(&incoming) {
             proposer.slot.put(Err(Error::TooManyRequests));
@@ -134,7 +137,7 @@ impl EngineState {
     pub(super) fn expire_deferred(&mut self, now: Instant) {
         while let Some(oldest) = self.requests.deferred.front().and_then(proposer_of) {
             let waited = now.saturating_duration_since(oldest.submitted_at);
-            if waited < self.options.timing.request_timeout {
+            if waited < self.view.timing.request_timeout {
                 break;
             }
 
@@ -145,8 +148,8 @@ impl EngineState {
 
     /// Submits a request to the replica. The result goes to `waiter`.
     pub(super) fn submit(&mut self, waiter: RequestWaiter, event: impl FnOnce(RequestId) -> Event) {
-        self.requests.last_id += 1;
-        let request = RequestId(self.requests.last_id);
+        let request = self.requests.next_id();
+        self.requests.last_id = request.0;
 
         self.requests.waiting.insert(request, waiter);
         self.step(event(request));
@@ -164,21 +167,19 @@ impl EngineState {
 
         match waiter {
             RequestWaiter::Proposal(proposer) => self.complete_proposal(proposer, result),
-            RequestWaiter::Read(query, submitted_at) => {
-                match self.finish_read_wait(submitted_at, result) {
-                    Ok(()) => self.outbox.to_store.push(StoreJob::Query(query)),
-                    Err(error) => query.fail(error),
-                }
-            }
-            RequestWaiter::Barrier(slot, submitted_at) => {
-                slot.put(self.finish_read_wait(submitted_at, result));
-            }
+            RequestWaiter::Read(query) => match self.check_confirmed(result) {
+                Ok(()) => self.outbox.to_store.push(StoreJob::Query(query)),
+                Err(error) => query.fail(error),
+            },
+            RequestWaiter::Barrier(slot) => slot.put(self.check_confirmed(result)),
             RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, result),
             RequestWaiter::LeaseBarrier => {
                 let is_confirmed = matches!(result, RequestResult::ReadAt(_));
-                self.leases.on_barrier_done(is_confirmed, self.leader_term());
+                self.leases.on_barrier_done(is_confirmed, self.view.leader_term());
             }
-            RequestWaiter::Autopilot(step, why) => self.handle_step_result(step, &why, &result),
+            RequestWaiter::Autopilot(step, why) => {
+                self.policies.autopilot.on_step_result(step, &why, &result)
+            }
             RequestWaiter::Done(slot) => match result {
                 RequestResult::Accepted => slot.put(Ok(())),
                 failure => slot.put(Err(to_error(failure))),
@@ -187,8 +188,14 @@ impl EngineState {
     }
 
     fn complete_proposal(&mut self, proposer: Proposer, result: RequestResult) {
-        let is_applied = matches!(result, RequestResult::Applied(_));
-        self.log_if_slow(proposer.command, proposer.submitted_at, is_applied);
+        let took = proposer.submitted_at.elapsed();
+        if let Some(suppressed) = self.policies.slow_requests.record(&self.view, took) {
+            log::warn!(
+                "slow request: {} took {} ms{suppressed}",
+                proposer.command,
+                took.as_millis()
+            );
+        }
 
         let result = self.to_result(result);
         if result.is_err() {
@@ -197,16 +204,9 @@ impl EngineState {
         proposer.slot.put(result);
     }
 
-    /// Succeeds if Raft has confirmed the read. Also records the wait, to explain a slow read.
-    fn finish_read_wait(
-        &mut self,
-        submitted_at: Instant,
-        result: RequestResult,
-    ) -> Result<(), Error> {
-        let is_confirmed = matches!(result, RequestResult::ReadAt(_));
-        self.record_read_wait(submitted_at, is_confirmed);
-
-        if !is_confirmed {
+    /// Succeeds if Raft has confirmed the read.
+    fn check_confirmed(&mut self, result: RequestResult) -> Result<(), Error> {
+        if !matches!(result, RequestResult::ReadAt(_)) {
             self.metrics.failed_reads += 1;
             return Err(to_error(result));
         }

@@ -4,8 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
 use solder_base::types::{
-    Command, Entry, EntryId, Forming, Index, MemberRow, ProposalId, PutRequest, Revision,
+    Command, Entry, EntryId, Forming, Index, MemberRow, NodeId, ProposalId, PutRequest, Revision,
+    Term,
 };
+use solder_client::rpc::Condition;
 use solder_peer::PeerReachability;
 use solder_raft::{Envelope, Message};
 use solder_replica::autopilot::MembershipStep;
@@ -14,6 +16,8 @@ use super::*;
 use crate::board::options::{Bootstrap, Formation};
 use crate::engine::Proposer;
 use crate::engine::opened::OpenedMember;
+use crate::engine::policy::formation;
+use crate::engine::policy::links::{LinkReports, conditions};
 use crate::startup::open::open;
 use crate::threads::oneshot::Slot;
 use crate::threads::operation_counts::OperationCounts;
@@ -22,7 +26,7 @@ use crate::threads::watch_feed::EventBatch;
 
 /// Runs the first election, completing the replica's effects synchronously.
 fn lead(replica: &mut Replica, options: &Options) {
-    let mut effects = VecDeque::from(begin_first_election(replica, options));
+    let mut effects = VecDeque::from(begin_first_election(replica, &options.timing));
     while let Some(effect) = effects.pop_front() {
         let event = match effect {
             Effect::Append(append) => Event::Persisted(append.ticket),
@@ -51,13 +55,19 @@ fn a_sole_member_reads_locally_only_after_the_removal_is_applied() {
 
     let row = |id: NodeId| (id, MemberRow::default().encode());
     let both = [row(identity.member), row(NodeId(1))];
-    let mut state =
-        EngineState::new(replica, &store, MemberTable::new(&both), leases, &identity, &options);
-    assert!(state.is_leader());
-    assert!(!state.can_read_locally(), "the removal is not applied");
+    let mut state = EngineState::new(
+        replica,
+        &store,
+        MemberTable::new(&both),
+        leases,
+        identity,
+        Rc::new(options),
+    );
+    assert!(state.view.is_leader());
+    assert!(!state.view.can_read_locally(), "the removal is not applied");
 
-    state.member_table.update(&both[..1]);
-    assert!(state.can_read_locally());
+    state.view.member_table.update(&both[..1]);
+    assert!(state.view.can_read_locally());
 }
 
 /// The state of one of three voters, and the ids of the other two.
@@ -73,20 +83,21 @@ fn one_of_three(dir: &Path) -> (EngineState, [NodeId; 2]) {
 
     let OpenedMember { options, identity, replica, store, member_table, leases, .. } =
         open(options).unwrap();
-    let state = EngineState::new(replica, &store, member_table, leases, &identity, &options);
+    let state = EngineState::new(replica, &store, member_table, leases, identity, Rc::new(options));
 
-    let others = state.voters().into_iter().filter(|id| *id != identity.member).collect::<Vec<_>>();
+    let others =
+        state.view.voters().into_iter().filter(|id| *id != state.view.id()).collect::<Vec<_>>();
     (state, others.try_into().expect("two others"))
 }
 
 fn receive(state: &mut EngineState, from: NodeId, term: Term, message: Message) {
-    let to = state.id();
+    let to = state.view.id();
     state.step(Event::Received(PeerMessage::Raft(Envelope { from, to, term, message })));
 }
 
 /// Ticks until this member is the leader. The other members grant every vote.
 fn elect(state: &mut EngineState) {
-    while !state.is_leader() {
+    while !state.view.is_leader() {
         state.step(Event::Tick);
 
         for message in mem::take(&mut state.outbox.to_peers) {
@@ -108,7 +119,7 @@ fn elect(state: &mut EngineState) {
 /// Elects this member, and lets both followers accept its first entry. Returns the term.
 fn elect_and_replicate(state: &mut EngineState, followers: [NodeId; 2]) -> Term {
     elect(state);
-    let EntryId { term, index } = state.replica.node().last();
+    let EntryId { term, index } = state.view.node().last();
     for follower in followers {
         receive(state, follower, term, Message::AppendAccepted { matched: index });
     }
@@ -166,23 +177,23 @@ fn the_store_is_not_woken_for_the_sync_of_entries_that_it_does_not_have() {
         state.outbox.to_store.clear();
         state.turn(false, Vec::new()).unwrap();
     };
-    let is_store_told = |state: &EngineState| {
+    let is_store_notified = |state: &EngineState| {
         state.outbox.to_store.iter().any(|job| matches!(job, StoreJob::Durable(_)))
     };
 
     // The leader syncs an entry before any follower has it.
     state.turn(false, vec![propose("a")]).unwrap();
     sync_wal(&mut state);
-    assert!(!is_store_told(&state));
+    assert!(!is_store_notified(&state));
 
     // The followers commit the next entry first, so the store applies it before it is synced here.
     state.turn(false, vec![propose("b")]).unwrap();
-    let matched = state.replica.node().last().index;
+    let matched = state.view.node().last().index;
     for follower in followers {
         receive(&mut state, follower, term, Message::AppendAccepted { matched });
     }
     sync_wal(&mut state);
-    assert!(is_store_told(&state));
+    assert!(is_store_notified(&state));
 }
 
 /// Takes the link reports and test requests that the engine has sent. Returns the recipient of
@@ -200,6 +211,14 @@ fn sent_link_messages(state: &mut EngineState) -> Vec<(NodeId, Vec<NodeId>)> {
         }
     }
     sent
+}
+
+fn report_links(state: &mut EngineState, links: &[PeerReachability]) {
+    state.outbox.to_peers.extend(state.policies.link_tester.take_report(&state.view, links));
+}
+
+fn link_conditions(state: &EngineState) -> Vec<Condition> {
+    conditions::all(&state.view, &state.policies.link_reports)
 }
 
 fn connected(id: NodeId) -> PeerReachability {
@@ -222,32 +241,32 @@ fn a_voter_reports_unreachable_peers_to_the_leader() {
     let dir = tempfile::tempdir().unwrap();
     let (mut state, [leader, other]) = one_of_three(dir.path());
 
-    state.report_links(&[connected(leader), unreachable_for(other, 60)]);
+    report_links(&mut state, &[connected(leader), unreachable_for(other, 60)]);
     assert_eq!(sent_link_messages(&mut state), [], "there is no leader");
 
     receive(&mut state, leader, Term(1), Message::Heartbeat { commit: Index(0), round: 1 });
-    state.report_links(&[connected(leader), connected(other)]);
-    state.report_links(&[connected(leader), unreachable_for(other, 1)]);
+    report_links(&mut state, &[connected(leader), connected(other)]);
+    report_links(&mut state, &[connected(leader), unreachable_for(other, 1)]);
     assert_eq!(sent_link_messages(&mut state), [], "a brief outage is not reported");
 
-    state.report_links(&[connected(leader), unreachable_for(other, 60)]);
-    state.report_links(&[connected(leader), unreachable_for(other, 61)]);
+    report_links(&mut state, &[connected(leader), unreachable_for(other, 60)]);
+    report_links(&mut state, &[connected(leader), unreachable_for(other, 61)]);
     assert_eq!(sent_link_messages(&mut state), [(leader, vec![other])], "it is reported once");
 
-    state.report_links(&[connected(leader), connected(other)]);
+    report_links(&mut state, &[connected(leader), connected(other)]);
     assert_eq!(sent_link_messages(&mut state), [(leader, vec![])], "the report is withdrawn");
 
     // Only the leader may request a test.
     let learner = NodeId(77);
-    state.receive_link_test(other, vec![learner]);
-    assert!(!state.is_under_test(learner));
-    state.receive_link_test(leader, vec![learner]);
-    assert!(state.is_under_test(learner));
+    state.policies.link_tester.on_test_request(&state.view, other, vec![learner]);
+    assert!(!state.policies.link_tester.is_under_test(learner));
+    state.policies.link_tester.on_test_request(&state.view, leader, vec![learner]);
+    assert!(state.policies.link_tester.is_under_test(learner));
 
     // The member waits for the result, and reports it even if no link is broken.
-    state.report_links(&[connected(leader), connected(other), unreachable_for(learner, 1)]);
+    report_links(&mut state, &[connected(leader), connected(other), unreachable_for(learner, 1)]);
     assert_eq!(sent_link_messages(&mut state), []);
-    state.report_links(&[connected(leader), connected(other), connected(learner)]);
+    report_links(&mut state, &[connected(leader), connected(other), connected(learner)]);
     assert_eq!(sent_link_messages(&mut state), [(leader, vec![])]);
 }
 
@@ -256,8 +275,12 @@ fn configured_members_have_names_before_they_serve() {
     let dir = tempfile::tempdir().unwrap();
     let (state, _) = one_of_three(dir.path());
 
-    let names =
-        state.voters().into_iter().map(|id| state.display_name(id)).collect::<BTreeSet<_>>();
+    let names = state
+        .view
+        .voters()
+        .into_iter()
+        .map(|id| state.view.display_name(id))
+        .collect::<BTreeSet<_>>();
     assert!(names.iter().eq(["a", "b", "c"]), "members have names before they serve: {names:?}");
 }
 
@@ -269,7 +292,8 @@ fn voters_take_part_in_the_test_of_a_learner() {
     elect(&mut state);
 
     let learner = NodeId(77);
-    state.request_link_tests(&[learner], Instant::now());
+    state.outbox.to_peers =
+        state.policies.link_reports.test_learners(&state.view, &[learner], Instant::now());
 
     let requests = sent_link_messages(&mut state);
     let lists_learner: Vec<_> =
@@ -282,35 +306,35 @@ fn a_leader_reports_voters_that_cannot_reach_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let (mut state, [reporter, peer]) = one_of_three(dir.path());
     elect(&mut state);
-    let term = state.replica.node().term();
+    let term = state.view.node().term();
     let broken_links = vec![(peer, "c:2380, timed out, for 60 s".to_owned())];
-    assert_eq!(state.link_conditions(), []);
+    assert_eq!(link_conditions(&state), []);
 
     // The link counts only once both members respond to the leader.
-    state.receive_link_report(reporter, broken_links.clone());
-    assert_eq!(state.disconnected_from(peer), []);
+    state.policies.link_reports.on_report(&state.view, reporter, broken_links.clone());
+    assert_eq!(state.policies.link_reports.disconnected_from(&state.view, peer), []);
     for id in [reporter, peer] {
         receive(&mut state, id, term, Message::HeartbeatAck { round: 1, has_room: true });
     }
-    assert_eq!(state.disconnected_from(reporter), [peer]);
-    assert_eq!(state.disconnected_from(peer), [reporter]);
+    assert_eq!(state.policies.link_reports.disconnected_from(&state.view, reporter), [peer]);
+    assert_eq!(state.policies.link_reports.disconnected_from(&state.view, peer), [reporter]);
 
     // Operators do not see a report from before the members came online.
-    state.record_online(Instant::now());
-    assert_eq!(state.link_conditions(), []);
+    state.policies.link_reports.on_tick(&state.view, Instant::now());
+    assert_eq!(link_conditions(&state), []);
 
     // They do see a report about members that have been online for a while.
-    state.clear_link_reports();
-    state.record_online(Instant::now() - Duration::from_secs(60));
-    state.receive_link_report(reporter, broken_links);
-    let conditions = format!("{:?}", state.link_conditions());
+    state.policies.link_reports = LinkReports::default();
+    state.policies.link_reports.on_tick(&state.view, Instant::now() - Duration::from_secs(60));
+    state.policies.link_reports.on_report(&state.view, reporter, broken_links);
+    let conditions = format!("{:?}", link_conditions(&state));
     assert!(conditions.contains("cannot reach"), "{conditions}");
     assert!(conditions.contains("(c:2380, timed out, for 60 s)"), "{conditions}");
 
     // An empty report withdraws the earlier report.
-    state.receive_link_report(reporter, Vec::new());
-    assert_eq!(state.disconnected_from(reporter), []);
-    assert_eq!(state.link_conditions(), []);
+    state.policies.link_reports.on_report(&state.view, reporter, Vec::new());
+    assert_eq!(state.policies.link_reports.disconnected_from(&state.view, reporter), []);
+    assert_eq!(link_conditions(&state), []);
 }
 
 #[test]
@@ -318,22 +342,22 @@ fn a_leader_hands_over_to_the_voter_that_reaches_a_cut_off_voter() {
     let dir = tempfile::tempdir().unwrap();
     let (mut state, [hub, cut_off]) = one_of_three(dir.path());
     let term = elect_and_replicate(&mut state, [hub, cut_off]);
-    while state.is_online(cut_off) {
+    while state.view.is_online(cut_off) {
         state.step(Event::Tick);
         receive(&mut state, hub, term, Message::HeartbeatAck { round: 1, has_room: true });
     }
     let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
 
-    state.run_autopilot(at(0));
-    state.run_autopilot(at(10));
+    state.check_handover(at(0));
+    state.check_handover(at(10));
     assert!(sent_link_messages(&mut state).iter().any(|(to, _)| *to == hub));
-    assert!(state.awaits_handover(MembershipStep::Demote(cut_off), at(10)));
+    assert!(state.policies.handover.delays(&state.view, MembershipStep::Demote(cut_off), at(10)));
 
-    state.receive_link_report(hub, Vec::new());
-    state.run_autopilot(at(11));
-    state.run_autopilot(at(21));
-    let transfer = Envelope { from: state.id(), to: hub, term, message: Message::TimeoutNow };
+    state.policies.link_reports.on_report(&state.view, hub, Vec::new());
+    state.check_handover(at(11));
+    state.check_handover(at(21));
+    let transfer = Envelope { from: state.view.id(), to: hub, term, message: Message::TimeoutNow };
     assert!(matches!(&state.outbox.to_peers[..], [PeerMessage::Raft(sent)] if *sent == transfer));
 }
 
@@ -346,7 +370,6 @@ fn applied_report() -> ThreadReport {
         compacted: Revision(0),
         size: StoreSize { pending_bytes: 100, ..StoreSize::default() },
         operations: OperationCounts::default(),
-        queued_at: Instant::now(),
         took: Duration::ZERO,
         entries: 1,
         leases: Vec::new(),
@@ -384,14 +407,15 @@ fn applied_entries_are_flushed_while_the_wal_lacks_space() {
 fn a_founder_reports_the_planned_size_before_it_is_stored() {
     let dir = tempfile::tempdir().unwrap();
     let (mut state, _) = one_of_three(dir.path());
-    state.member_table.cluster.forming = Forming::NotReady;
-    state.options.start = Bootstrap::Discovery(Formation {
+    state.view.member_table.cluster.forming = Forming::NotReady;
+    let start = Bootstrap::Discovery(Formation {
         token: String::new(),
         size: 5,
         key: Default::default(),
         hardware_id: Default::default(),
     });
+    state.view.options = Rc::new(Options { start, ..Options::clone(&state.view.options) });
 
-    let note = state.formation_note().expect("the cluster is forming");
+    let note = formation::note(&state.view).expect("the cluster is forming");
     assert!(note.ends_with("more of 5 boards"), "{note}");
 }

@@ -106,7 +106,7 @@ impl Joining {
     pub(super) fn accept_join_requests(self: &Rc<Joining>) {
         let handler = Rc::new(Admissions { joining: Rc::downgrade(self) });
         // If the peer layer is not running, no requests can arrive, so the error is ignored.
-        let _ = self.engine.with_peers(|peers| peers.set_join_handler(handler));
+        let _ = self.engine.connections.with_peers(|peers| peers.set_join_handler(handler));
     }
 
     async fn admit(&self, token: &str, request: &JoinRequest) -> JoinResponse {
@@ -260,7 +260,7 @@ impl Joining {
     /// Whether a member has this name. A board that lost its data may reuse the name of its former
     /// member, if that member is unreachable.
     fn is_name_taken(&self, name: &str, request: &JoinRequest) -> bool {
-        let reachable = self.engine.reachable_peers();
+        let reachable = self.engine.connections.reachable_peers();
         let me = self.engine.id();
         let table = self.engine.member_table();
 

@@ -8,7 +8,7 @@
 //!   NotReady --`start_formation` stores the token--> Boards(3) --3 boards have joined--> Done
 //! ```
 //!
-//! The engine takes the last step (`engine/state/formation`). The token expires with a lease, but
+//! The engine takes the last step (`engine/policy/formation`). The token expires with a lease, but
 //! boards may be powered on weeks apart. So `wait_for_boards` renews that lease until all boards
 //! have joined, and logs how many are missing.
 
@@ -22,6 +22,7 @@ use solder_base::types::{AutopilotChange, Command, Error, Forming, LeaseId};
 use super::Joining;
 use super::tokens::JoinToken;
 use crate::board::options::Formation;
+use crate::engine::policy::formation;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -83,10 +84,10 @@ impl Joining {
     /// Returns the number of missing boards and the expected total. Returns `None` if this member
     /// is not the leader or no board is missing.
     fn missing_boards(&self) -> Option<(u32, u32)> {
-        if !self.engine.is_leader() || self.is_token_pending() {
+        if !self.engine.view().is_leader() || self.is_token_pending() {
             return None;
         }
-        self.engine.missing_boards()
+        formation::missing_boards(&self.engine.view())
     }
 
     /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has
@@ -95,7 +96,7 @@ impl Joining {
         for stored in self.tokens().await? {
             let is_discovery_token = stored.id.len() == DISCOVERY_ID_BYTES;
             if is_discovery_token && !stored.lease.is_none() {
-                self.engine.renew_lease(stored.lease).await?;
+                self.engine.leases().renew(stored.lease).await?;
             }
         }
         Ok(())
@@ -113,7 +114,7 @@ impl Joining {
         let mut warnings = RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER);
         let mut renewed_at: Option<Instant> = None;
 
-        while !self.engine.is_formed() {
+        while !self.engine.policies().formation.is_formed(&self.engine.view()) {
             Timer::after(check_interval).await;
             let Some((missing, size)) = self.missing_boards() else { continue };
 

@@ -81,7 +81,7 @@ impl Joining {
             return Err(InviteError::TooManyInvitations);
         }
 
-        let (lease, ttl_s) = self.engine.grant_internal_lease(options.ttl_s).await?;
+        let (lease, ttl_s) = self.engine.leases().grant_internal(options.ttl_s).await?;
         let id = hex(&random_secret()[..ID_BYTES]);
         let secret = random_secret();
         let token =
@@ -98,7 +98,7 @@ impl Joining {
     pub async fn invitations(&self) -> Result<Vec<InvitationInfo>, Error> {
         let tokens = self.tokens().await?;
         let leases: Vec<LeaseId> = tokens.iter().map(|stored| stored.lease).collect();
-        let times = self.engine.leases_remaining_s(&leases).await?;
+        let times = self.engine.leases().all_remaining_s(&leases).await?;
 
         let mut infos = Vec::new();
         for (stored, lease_s) in tokens.into_iter().zip(times) {
@@ -236,7 +236,7 @@ impl Joining {
     /// is safe because a standalone board has no peers.
     async fn rebind(&self) -> Result<Vec<PeerListener>, InviteError> {
         let network = self.peer_network()?;
-        let closed = self.engine.with_peers(|peers| peers.close_listeners())?;
+        let closed = self.engine.connections.with_peers(|peers| peers.close_listeners())?;
         closed.await;
 
         match bind_all(&network.listen) {
@@ -253,7 +253,8 @@ impl Joining {
     /// Listens as a standalone board again. The error is only logged.
     fn restore_listeners(&self, network: &PeerNetwork) -> Result<(), Box<dyn std::error::Error>> {
         let listeners = bind_all(&network.standalone_listen)?;
-        let listening = self.engine.with_peers(|peers| peers.listen(listeners, None))?;
+        let listening =
+            self.engine.connections.with_peers(|peers| peers.listen(listeners, None))?;
         Ok(listening?)
     }
 

@@ -61,7 +61,7 @@ impl LeaderOutage {
 
 impl Joining {
     pub(super) async fn search_and_warn(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
-        if self.engine.has_storage_failed() {
+        if self.engine.view().has_storage_failed() {
             return;
         }
 
@@ -72,9 +72,9 @@ impl Joining {
         }
 
         // These problems have their own advice, and this board may have the only copy of a write.
-        let has_data_problem =
-            self.engine.is_in_conflict() || self.health.damage_condition().is_some();
-        if !self.engine.has_leader() && !has_data_problem {
+        let has_data_problem = self.engine.policies().conflicts.is_in_conflict()
+            || self.health.damage_condition().is_some();
+        if !self.engine.view().has_leader() && !has_data_problem {
             self.warn_about_outage(network, outage);
         }
     }
@@ -82,7 +82,7 @@ impl Joining {
     /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it
     /// finds.
     async fn search(&self, network: &PeerNetwork) {
-        let tls = Tls::Board(self.engine.tls_dir());
+        let tls = Tls::Board(self.engine.dir.tls_dir());
         let client = match unblock(move || MemberListClient::new(Some(tls), SystemTime::now)).await
         {
             Ok(client) => client,
@@ -112,7 +112,7 @@ impl Joining {
                 by_address().await;
             }
         };
-        let leader_found = self.engine.wait_until(|| self.engine.has_leader());
+        let leader_found = self.engine.wait_until(|| self.engine.view().has_leader());
         within(SEARCH_TIMEOUT, or(or(all_searches, repeats), leader_found)).await;
     }
 
@@ -174,21 +174,24 @@ impl Joining {
     async fn query_urls(&self, client: &MemberListClient, urls: Vec<PeerUrl>) {
         let me = self.engine.id();
         for url in urls {
-            if self.engine.has_leader() {
+            if self.engine.view().has_leader() {
                 return;
             }
 
-            match client.fetch(slice::from_ref(&url), self.engine.call_timeouts().query).await {
+            match client.fetch(slice::from_ref(&url), self.engine.timing().calls().query).await {
                 Ok(list) if list.member == me => {}
                 // An operator may have made a new cluster from that voter's data. A peer connection
                 // detects and reports that, but a learner does not connect to voters by itself.
                 Ok(list) if list.cluster != self.engine.identity().cluster => {
-                    if self.engine.is_voter(list.member) {
-                        self.engine.test_voters();
+                    if self.engine.view().is_voter(list.member) {
+                        self.engine
+                            .with_policies(|policies, view| policies.link_tester.test_voters(view));
                     }
                 }
                 Ok(list) if list.removed.contains(&me) => {
-                    self.engine.exit_as_removed(list.member);
+                    self.engine.with_policies(|policies, view| {
+                        policies.eviction.on_removed(view, list.member)
+                    });
                     return;
                 }
                 Ok(list) if self.knows_no_members() => self.engine.set_initial_members(list, url),
@@ -218,7 +221,7 @@ impl Joining {
              this board has been removed, {}",
             outage.since.elapsed().as_secs(),
             urls.join(", "),
-            self.engine.rejoin_advice()
+            self.engine.view().rejoin_advice()
         );
     }
 

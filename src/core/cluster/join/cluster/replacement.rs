@@ -61,7 +61,7 @@ enum ReplacementStep {
 impl Joining {
     /// Returns the name of the member to replace, while the replacement is pending.
     pub fn pending_replacement(&self) -> Option<String> {
-        self.engine.saved_identity(|identity| identity.replaces.clone())
+        self.engine.identity().replaces.clone()
     }
 
     /// Runs a pending replacement until it succeeds or is abandoned. Returns immediately if none is
@@ -69,7 +69,7 @@ impl Joining {
     pub async fn run_replacement(&self, report_progress: impl Fn(&str)) {
         let mut last = LastContact::new(Contact::Pending);
         if let Some(name) = self.pending_replacement() {
-            log::info!("this board joined as {} to replace {name}", self.engine.name());
+            log::info!("this board joined as {} to replace {name}", self.engine.view().name());
         }
 
         while let Some(name) = self.pending_replacement() {
@@ -102,7 +102,7 @@ impl Joining {
         let members = self.membership().list(linearizable).await?;
         let me = self.engine.id();
         let Some(other) = members.iter().find(|info| info.name == name && info.id != me) else {
-            return Ok(ReplacementStep::TakeName { was_free: self.engine.name() == name });
+            return Ok(ReplacementStep::TakeName { was_free: self.engine.view().name() == name });
         };
         if self.is_same_board(other.id) {
             // The other member is this board from before it lost its data. Autopilot removes it.
@@ -204,7 +204,7 @@ impl Joining {
         let me = self.engine.id();
         let is_published = || self.engine.member_row(me).is_some_and(|row| row.name == name);
         // Without a leader, the name is published later.
-        within(self.engine.request_timeout(), self.engine.wait_until(is_published)).await;
+        within(self.engine.timing().request_timeout, self.engine.wait_until(is_published)).await;
     }
 
     /// Abandons the replacement, and raises a health warning with the reason.
@@ -216,7 +216,7 @@ impl Joining {
             );
         }
 
-        let own_name = self.engine.name();
+        let own_name = self.engine.view().name();
         // An older `solder join` matches "{name} is not replaced".
         let details = format!(
             "{name} is not replaced: {reason}. This board joined as an additional member named \

@@ -135,7 +135,7 @@ impl Joining {
         let key = token_key(id);
         let absent = compare(&key, CompareValue::Create(Revision(0)));
         let create = put(key, token.encode(), lease);
-        self.engine.internal_txn(vec![absent], vec![create]).await?;
+        self.engine.internal_keys().txn(vec![absent], vec![create]).await?;
         Ok(())
     }
 
@@ -153,7 +153,8 @@ impl Joining {
     /// that is so. This needs no quorum, because voters whose addresses have all changed must find
     /// each other too.
     pub(super) async fn has_open_token(&self) -> Result<bool, Error> {
-        let rows = self.engine.read_hidden(KeyRange::prefix(INVITATION_PREFIX.as_bytes())).await?;
+        let range = KeyRange::prefix(INVITATION_PREFIX.as_bytes());
+        let rows = self.engine.internal_keys().read(range).await?;
         let mut tokens =
             rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
         Ok(tokens.any(|token| self.is_ours(&token) && !token.is_used_up()))
@@ -161,7 +162,7 @@ impl Joining {
 
     async fn read_tokens(&self, range: KeyRange) -> Result<Vec<StoredToken>, Error> {
         let request = RangeRequest { range, ..RangeRequest::default() };
-        let reader = self.engine.range_with_hidden(request).await?;
+        let reader = self.engine.internal_keys().range(request).await?;
 
         // Keys that do not hold a token of this cluster are skipped.
         let tokens = reader.filter_map(|row| {
@@ -187,7 +188,7 @@ impl Joining {
             let key = token_key(&id);
             let unchanged = compare(&key, CompareValue::Mod(mod_revision));
             let update = put(key, token.without_secret().encode(), lease);
-            match self.engine.internal_txn(vec![unchanged], vec![update]).await {
+            match self.engine.internal_keys().txn(vec![unchanged], vec![update]).await {
                 // If the token was used concurrently, the next pass retries it.
                 Ok(_) | Err(Error::LeaseNotFound) => {}
                 Err(error) => return Err(error),
@@ -204,7 +205,7 @@ impl Joining {
     /// Whether the token belongs to this cluster, or to the cluster from whose data this one was
     /// created.
     fn is_ours(&self, token: &JoinToken) -> bool {
-        self.engine.own_cluster_ids().iter().any(|id| id.to_string() == token.cluster)
+        self.engine.view().own_cluster_ids().iter().any(|id| id.to_string() == token.cluster)
     }
 
     /// Revokes an invitation by deleting its token, lease and recorded uses. Returns false if it
@@ -223,7 +224,7 @@ impl Joining {
         }
 
         let uses = KeyRange::prefix(use_key(id, "").as_bytes());
-        self.engine.internal_write(vec![delete_key(&token_key(id)), delete(uses)]).await?;
+        self.engine.internal_keys().write(vec![delete_key(&token_key(id)), delete(uses)]).await?;
         Ok(true)
     }
 
@@ -308,14 +309,14 @@ impl Joining {
         let key = token_key(&stored.id);
         let unchanged = compare(&key, CompareValue::Mod(stored.mod_revision));
         let update = put(key, JoinToken { used, ..stored.token }.encode(), stored.lease);
-        self.engine.internal_txn(vec![unchanged], vec![update, use_op]).await
+        self.engine.internal_keys().txn(vec![unchanged], vec![update, use_op]).await
     }
 
     /// Returns the member ID that `use_token` recorded under this key, if any.
     async fn recorded_member(&self, key: &str) -> Result<Option<NodeId>, Error> {
         let request =
             RangeRequest { range: KeyRange::single(key.as_bytes()), ..RangeRequest::default() };
-        let mut reader = self.engine.range_with_hidden(request).await?;
+        let mut reader = self.engine.internal_keys().range(request).await?;
         let slice = reader.next().await?;
         Ok(slice.rows.iter().find_map(|row| parse_member_id(row.value)))
     }
@@ -323,7 +324,7 @@ impl Joining {
     /// Background task that replaces stored secrets with public keys. It checks once each time
     /// this member becomes leader.
     pub(super) async fn strip_secrets_as_leader(&self) {
-        let is_due = || self.engine.is_leader();
+        let is_due = || self.engine.view().is_leader();
 
         loop {
             self.engine.wait_on_ticks(is_due).await;
@@ -340,7 +341,7 @@ impl Joining {
                 }
             }
 
-            self.engine.wait_on_ticks(|| !self.engine.is_leader()).await;
+            self.engine.wait_on_ticks(|| !self.engine.view().is_leader()).await;
         }
     }
 }
@@ -398,7 +399,7 @@ mod tests {
     async fn hidden_key_count(joining: &Joining) -> usize {
         let range = KeyRange::prefix(b"/_solder/");
         let request = RangeRequest { range, ..RangeRequest::default() };
-        let mut reader = joining.engine.range_with_hidden(request).await.expect("a reader");
+        let mut reader = joining.engine.internal_keys().range(request).await.expect("a reader");
         reader.next().await.expect("a slice").rows.iter().count()
     }
 
@@ -481,7 +482,7 @@ mod tests {
             let cluster = engine.identity().cluster.to_string();
             let token = JoinToken { cluster, ..JoinToken::from_secret([7; 16]) };
             let old = put(token_key("old"), token.encode(), LeaseId::NONE);
-            assert_eq!(engine.internal_txn(Vec::new(), vec![old]).await, Ok(true));
+            assert_eq!(engine.internal_keys().txn(Vec::new(), vec![old]).await, Ok(true));
 
             joining.store_token("new", &token, LeaseId::NONE).await.expect("the write succeeds");
             joining.strip_secrets().await.expect("the write succeeds");

@@ -60,7 +60,6 @@ impl StoreThread {
     pub(super) fn apply(
         &mut self,
         mut entries: VecDeque<Entry>,
-        queued_at: Instant,
     ) -> Result<Option<OrderedJob>, StoreError> {
         if entries.front().is_some_and(|entry| entry.index() <= self.options.replay_until) {
             // Tests can hold the process here, while it replays the WAL at startup.
@@ -86,7 +85,7 @@ impl StoreThread {
             batch.tokens_changed = true;
         }
         if batch.entries > 0 {
-            self.report_applied(batch, queued_at, started)?;
+            self.report_applied(batch, started)?;
         }
         self.throttle(pending_before);
         self.set_waits_for_flush(!entries.is_empty());
@@ -94,7 +93,7 @@ impl StoreThread {
         if entries.is_empty() {
             return Ok(None);
         }
-        Ok(Some(OrderedJob::Apply { entries, queued_at }))
+        Ok(Some(OrderedJob::Apply(entries)))
     }
 
     /// Delays the next batch if pending changes are close to their limit. Replay is not delayed.
@@ -180,15 +179,10 @@ impl StoreThread {
             checksums: vec![(self.store.applied(), self.store.state_hash())],
             ..Default::default()
         };
-        self.report_applied(batch, now, now)
+        self.report_applied(batch, now)
     }
 
-    fn report_applied(
-        &mut self,
-        batch: AppliedBatch,
-        queued_at: Instant,
-        started: Instant,
-    ) -> Result<(), StoreError> {
+    fn report_applied(&mut self, batch: AppliedBatch, started: Instant) -> Result<(), StoreError> {
         self.watch_feed.collect_events(&self.store)?;
         let watch_events = self.watch_feed.take();
         let pin = batch.pin.map(|revision| self.pin(revision));
@@ -214,7 +208,6 @@ impl StoreThread {
             compacted: self.store.compacted(),
             size: StoreSize::of(&self.store),
             operations: batch.operations,
-            queued_at,
             took,
             entries: batch.entries,
             leases: batch.leases,

@@ -64,7 +64,6 @@ pub(crate) enum StoreJob {
     Apply {
         entries: Vec<Entry>,
         durable: Index,
-        queued_at: Instant,
     },
     /// The WAL has synced all entries up to this index.
     Durable(Index),
@@ -169,7 +168,7 @@ impl WorkQueue {
 }
 
 enum OrderedJob {
-    Apply { entries: VecDeque<Entry>, queued_at: Instant },
+    Apply(VecDeque<Entry>),
     Transfer(TransferJob),
 }
 
@@ -320,9 +319,9 @@ impl StoreThread {
     fn dispatch(&mut self, job: StoreJob) {
         match job {
             StoreJob::Apply { durable, .. } if self.is_repairing() => self.durable = durable,
-            StoreJob::Apply { entries, durable, queued_at } => {
+            StoreJob::Apply { entries, durable } => {
                 self.durable = durable;
-                self.work.jobs.push_back(OrderedJob::Apply { entries: entries.into(), queued_at });
+                self.work.jobs.push_back(OrderedJob::Apply(entries.into()));
             }
             StoreJob::Durable(durable) => self.durable = durable,
             StoreJob::Transfer(job) => self.work.jobs.push_back(OrderedJob::Transfer(job)),
@@ -406,7 +405,7 @@ impl StoreThread {
             && let Some(job) = self.work.pop_ready()
         {
             let unfinished = match job {
-                OrderedJob::Apply { entries, queued_at } => self.apply(entries, queued_at),
+                OrderedJob::Apply(entries) => self.apply(entries),
                 OrderedJob::Transfer(job) => self.transfer(job),
             };
 

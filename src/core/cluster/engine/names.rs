@@ -1,0 +1,138 @@
+//! Describes members, connections and commands in messages for operators.
+
+use solder_base::input::format_elapsed;
+use solder_base::types::{Command, NodeId};
+use solder_client::rpc::Condition;
+use solder_peer::{PeerReachability, PeerUrl};
+
+use super::View;
+use super::policy::alarms::WHOLE_CLUSTER;
+use crate::remedy::EMPTY_DATA_DIR;
+
+impl View {
+    /// A member's name for display. Includes the id if the name is missing or not unique.
+    pub(crate) fn display_name(&self, id: NodeId) -> String {
+        let name = self.member_table.name(id);
+        if name.is_empty() {
+            return format!("member {id}");
+        }
+
+        let has_same_name = |other: NodeId| other != id && self.member_table.name(other) == name;
+        let is_ambiguous = self.membership().members().any(has_same_name);
+        if is_ambiguous { format!("{name} ({id})") } else { name.to_owned() }
+    }
+
+    /// A member's name, or its ID if it has not published a name.
+    pub(super) fn label(&self, id: NodeId) -> String {
+        match self.member_table.name(id) {
+            "" => id.to_string(),
+            name => name.to_owned(),
+        }
+    }
+
+    /// Describes a member as `member ID (NAME)`.
+    pub(crate) fn describe_member(&self, member: NodeId) -> String {
+        if member == WHOLE_CLUSTER {
+            return "the whole cluster".to_owned();
+        }
+
+        let name = self.member_table.name(member);
+        if name.is_empty() {
+            format!("member {member}")
+        } else {
+            format!("member {member} ({name})")
+        }
+    }
+
+    /// Marks a condition (a problem shown to operators) as being about member `id`.
+    pub(crate) fn attribute_to(&self, id: NodeId, condition: Condition) -> Condition {
+        condition.about_board(id, self.display_name(id))
+    }
+
+    /// Describes an unreachable peer: the address tried, the error and the duration.
+    pub(crate) fn describe_unreachable(&self, link: &PeerReachability) -> String {
+        let own_urls = self.member_table.peer_urls(self.id());
+        let peer_urls = self.member_table.peer_urls(link.id);
+        let shared_url = peer_urls.iter().find(|url| own_urls.contains(url));
+
+        // A board does not dial its own URL, so there may be no attempt to describe.
+        match shared_url {
+            Some(url) if link.attempts.is_empty() => {
+                format!("it has the same peer URL ({url}) as {}", self.display_name(self.id()))
+            }
+            _ => describe_unreachable(link),
+        }
+    }
+
+    /// Advice on how a board can rejoin without its data, for error messages.
+    pub(crate) fn rejoin_advice(&self) -> String {
+        // A cluster whose boards have their own TLS keys admits them only by invitation. The member
+        // table normally shows that. A board that never reached the others has only its options to
+        // go by.
+        let is_newly_invited =
+            !self.member_table.has_other_rows(self.id()) && self.options.membership.uses_board_keys;
+
+        if is_newly_invited || self.member_table.uses_board_keys() {
+            format!(
+                "run `sudo solder join --fresh` with a URL from `solder invite`. Without the \
+                 service, {EMPTY_DATA_DIR}, and start it with that URL"
+            )
+        } else {
+            format!(
+                "{EMPTY_DATA_DIR}. Add it with `solder member add`, and start it with \
+                 --initial-cluster-state existing"
+            )
+        }
+    }
+}
+
+/// Describes the attempts to reach a peer, as in `10.0.0.2:2380, connection refused, for 40 s`.
+pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
+    let mut parts = Vec::new();
+    for (url, _) in &link.attempts {
+        let address = host_and_port(url);
+        if parts.contains(&address) {
+            continue;
+        }
+
+        // Several URLs can have one address, for example with and without TLS.
+        let attempts = link.attempts.iter().filter(|(other, _)| host_and_port(other) == address);
+        let mut errors: Vec<String> = attempts.filter_map(|(_, error)| error.clone()).collect();
+        errors.dedup();
+
+        parts.push(address);
+        parts.extend(errors);
+    }
+
+    let unreachable_for = link.unreachable_for().unwrap_or_default();
+    parts.push(format!("for {}", format_elapsed(unreachable_for)));
+    parts.join(", ")
+}
+
+fn host_and_port(url: &PeerUrl) -> String {
+    let PeerUrl { host, port, .. } = url;
+    let is_ipv6 = host.contains(':');
+    if is_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// The name of a command in log messages.
+pub(crate) fn command_name(command: &Command) -> &'static str {
+    match command {
+        Command::Put(_) => "put",
+        Command::DeleteRange(_) => "delete",
+        Command::Txn(_) => "transaction",
+        Command::Compact { .. } => "compaction",
+        Command::LeaseGrant { .. } => "lease grant",
+        Command::LeaseRevoke { .. } => "lease revoke",
+        Command::LeaseCheckpoint { .. } => "lease checkpoint",
+        Command::Alarm(_) => "alarm",
+        Command::Publish { .. } => "member publication",
+        Command::UpdateMember { .. } => "member update",
+        Command::UpdateCluster(_) => "cluster update",
+        Command::Identify { .. } => "member identification",
+        Command::Autopilot(_) => "autopilot",
+        Command::Amend { .. } => "member amendment",
+        Command::Auth(_) => "user or role change",
+        Command::Probe => "probe",
+    }
+}
