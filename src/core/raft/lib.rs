@@ -33,6 +33,8 @@
 //! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append
 //!   acknowledgement.
 //!
+//! Only one order is required: a connection's handshake and history report precede its messages.
+//!
 //! The caller owns the disk, sockets, clocks and threads, and exits on a fatal error. Time is
 //! counted in ticks, and randomness comes from a seeded generator. The commands in the log are
 //! opaque bytes. A member is *catching up* while it needs or receives a copy of the store, which is

@@ -125,7 +125,8 @@ pub enum Message {
 }
 
 impl Message {
-    /// Returns true for forwarded client requests and their responses. They stay valid in any term.
+    /// Returns true for forwarded client requests and their responses. They are handled in any
+    /// term, if only to be rejected.
     pub(crate) fn is_term_independent(&self) -> bool {
         matches!(
             self,

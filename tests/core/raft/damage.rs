@@ -1,6 +1,9 @@
 //! Decisions of a member with damaged storage that the cluster simulator rarely or never reaches.
 
-use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, NodeId, Term};
+use solder_base::types::{
+    Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProcessStart,
+    StartHistory, Term,
+};
 use solder_raft::{
     Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, WalLoss,
 };
@@ -10,6 +13,8 @@ const LAST: EntryId = EntryId::new(5, 10);
 const HEARTBEAT: Message = Message::Heartbeat { commit: LAST.index, round: 1 };
 const INTACT: PeerMemory = PeerMemory { last: LAST, ..PeerMemory::NONE };
 const PARTNER: PeerMemory = PeerMemory { is_one_of_two: true, ..INTACT };
+/// Remembers a start that the disk lacks.
+const WITNESS: PeerMemory = PeerMemory { start: ProcessStart { number: 2, mark: 2 }, ..INTACT };
 
 fn voters(count: u64) -> Membership {
     Membership::from_voters((1..=count).map(NodeId))
@@ -34,8 +39,15 @@ fn start(membership: Membership, loss: Option<WalLoss>, auto_repair: bool) -> No
         bugs: Bugs::default(),
     };
     let hard_state = HardState { term: LAST.term, vote: None };
-    let state =
-        InitialState { hard_state, applied: LAST, membership, loss, ..InitialState::default() };
+    let starts = StartHistory::new([ProcessStart { number: 1, mark: 1 }]);
+    let state = InitialState {
+        hard_state,
+        applied: LAST,
+        membership,
+        loss,
+        starts,
+        ..InitialState::default()
+    };
     Node::new(options, state, fastrand::Rng::with_seed(1))
 }
 
@@ -148,25 +160,69 @@ fn trusts_one_of_two_voters_only_if_it_has_all_committed_entries() {
     assert!(grants(loss(3), &[PARTNER, INTACT]));
 }
 
-/// Voter 5 campaigns in term 6 with the lost vote, while 2, 3 and 4 confirm the leader of term 5.
+/// One of five voters has lost its vote for 5, which campaigns in term 6 and has not connected. The
+/// others confirm 2 as the leader of term 5.
+fn recover_without_the_candidate(is_wal_damaged: bool) -> Node {
+    let loss = WalLoss { members: voters(5), committed: LAST, includes_end: true };
+    let mut node = start(voters(5), is_wal_damaged.then_some(loss), true);
+    for id in 2..=4 {
+        node.on_handshake(NodeId(id), if is_wal_damaged { INTACT } else { WITNESS });
+    }
+
+    let [Message::ReadIndex { id }] = deliver(&mut node, 2, 5, HEARTBEAT)[..] else {
+        panic!("the leader must be confirmed first");
+    };
+    deliver(&mut node, 2, 5, Message::ReadIndexAt { id, index: LAST.index });
+    node
+}
+
 #[test]
 fn does_not_repeat_a_vote_that_the_confirming_quorum_has_not_seen() {
-    for has_heard_candidate in [false, true] {
-        let loss = WalLoss { members: voters(5), committed: LAST, includes_end: true };
-        let mut node = start(voters(5), Some(loss), true);
-        for id in 2..=4 {
-            node.on_handshake(NodeId(id), INTACT);
-        }
+    for is_wal_damaged in [true, false] {
+        for has_heard_candidate in [false, true] {
+            let mut node = recover_without_the_candidate(is_wal_damaged);
+            if has_heard_candidate {
+                node.on_handshake(NodeId(5), PeerMemory { last_candidacy: Term(6), ..INTACT });
+            }
 
-        let [Message::ReadIndex { id }] = deliver(&mut node, 2, 5, HEARTBEAT)[..] else {
-            panic!("the leader must be confirmed first");
-        };
-        deliver(&mut node, 2, 5, Message::ReadIndexAt { id, index: LAST.index });
-        if has_heard_candidate {
-            node.on_handshake(NodeId(5), PeerMemory { last_candidacy: Term(6), ..INTACT });
+            assert!(!grants_vote(&mut node, 4, 6));
+            assert_eq!(grants_vote(&mut node, 4, 7), has_heard_candidate);
         }
-
-        assert!(!grants_vote(&mut node, 4, 6));
-        assert_eq!(grants_vote(&mut node, 4, 7), has_heard_candidate);
     }
+}
+
+/// The candidate needs only one more vote, so this member must not help the old leader.
+#[test]
+fn counts_for_no_quorum_while_a_forgotten_vote_can_elect_another_leader() {
+    let entry = Entry { id: EntryId::new(5, 11), payload: Payload::Empty };
+    let append = |commit| Message::Append {
+        prev: LAST,
+        entries: vec![entry.clone()],
+        commit: Index(commit),
+    };
+    let accepted = |matched| Message::AppendAccepted { matched: Index(matched) };
+    let heartbeat = Message::Heartbeat { commit: LAST.index, round: 7 };
+    let round_acked = Message::HeartbeatAck { round: 7, has_space: true };
+
+    for is_wal_damaged in [true, false] {
+        let mut node = recover_without_the_candidate(is_wal_damaged);
+        assert_eq!(deliver(&mut node, 2, 5, append(10)), [accepted(10)]);
+        assert!(!deliver(&mut node, 2, 5, heartbeat.clone()).contains(&round_acked));
+
+        // It still follows, and acknowledges what the others have committed.
+        assert_eq!(deliver(&mut node, 2, 5, append(11)), [accepted(11)]);
+
+        node.on_handshake(NodeId(5), INTACT);
+        assert!(deliver(&mut node, 2, 5, heartbeat.clone()).contains(&round_acked));
+    }
+}
+
+/// The image is from before voter 3 joined, and voter 2 has been offline since then.
+#[test]
+fn an_unknown_peer_can_show_that_there_are_more_than_two_voters() {
+    let mut node = start(voters(2), None, true);
+
+    node.on_handshake(NodeId(3), PeerMemory { last: EntryId::new(5, 20), ..WITNESS });
+
+    assert!(node.is_rolled_back() && !grants_vote(&mut node, 2, 6));
 }

@@ -1,5 +1,6 @@
-//! Passes events to the additions, and carries out what they decide. A first reader can skip this
-//! file. The reasons are in the folder of each addition.
+//! Passes events to the additions, and carries out what they decide. The thesis needs nothing in
+//! this file. A review of safety does: the section on rollbacks changes the term and the vote. The
+//! reasons are in the folder of each addition.
 
 use solder_base::types::{Bug, Entry, EntryId, HardState, Index, Lineage, Membership, NodeId};
 

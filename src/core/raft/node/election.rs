@@ -265,7 +265,8 @@ impl Node {
         last >= self.required_log_end() && last.index >= self.state.leader_commit
     }
 
-    /// In the thesis, this is the end of the voter's own log. The additions can only raise it.
+    /// In the thesis, this is the end of the voter's own log. The additions raise it here. Only a
+    /// rolled-back member votes by another rule (see `rollback::two_voters`).
     pub(super) fn required_log_end(&self) -> EntryId {
         let longest = self.rollback.longest_log(&self.state);
         self.last().max(longest).max(self.histories.committed_by_voters())

@@ -173,6 +173,9 @@ impl Node {
     /// Acknowledges once both the entries and the current term are durable. A node that forgot the
     /// term could let an older leader replace entries that it acknowledged to the newer one.
     fn ack_append(&mut self, to: NodeId, matched: Index) {
+        // Entries that are committed already need no quorum.
+        let counts = self.rollback.counts_for_quorum(&self.state);
+        let matched = if counts { matched } else { matched.min(self.commit()) };
         let message = Message::AppendAccepted { matched };
 
         let is_durable = matched <= self.durable() && self.state.is_hard_state_durable();
@@ -213,6 +216,8 @@ impl Node {
             return;
         }
 
+        // The first round confirms no further reads: a quorum answered it to confirm the leader.
+        let round = if self.rollback.counts_for_quorum(&self.state) { round } else { 1 };
         let has_space = self.disk.is_available() || self.disk.wants_fresh_copy();
         self.send(from, Message::HeartbeatAck { round, has_space });
         self.report_problems(from, is_matched);

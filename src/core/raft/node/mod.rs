@@ -79,7 +79,8 @@ impl Node {
             state.hard_state.vote = rollback.initial_vote();
         }
         if has_loss {
-            // Until the first write, the damage itself records the loss.
+            // Until the first write, the damage itself records the loss. The caller must add the
+            // term and vote to that write.
             state.writes = PendingWrites::new(state.hard_state);
         }
 

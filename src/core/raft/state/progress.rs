@@ -79,7 +79,7 @@ pub(crate) struct Progress {
     /// The highest commit index that the peer was sent.
     sent_commit: Index,
     loss: LossDetector,
-    /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see
+    /// The peer's storage was rolled back, so it does not vote (see
     /// `additions::rollback`).
     pub(crate) is_rolled_back: bool,
 }

@@ -1,6 +1,6 @@
 //! Decides when a member campaigns: earlier than the thesis if no leader is worth waiting for, and
 //! later if an election is merely slow. Raft's safety does not depend on timing (thesis 3.9), and
-//! nothing here affects who may win.
+//! every candidate still needs a quorum's votes.
 
 mod backoff;
 mod early;

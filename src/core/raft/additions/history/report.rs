@@ -1,6 +1,14 @@
 //! What a member says about its history, and the rules by which two such reports conflict.
 //!
 //! A peer's report may be outdated, so no rule relies on what the peer's log lacks at its end.
+//!
+//! For example, A is in term 5 and has committed entry 9 of term 3. B has another entry at index 9:
+//!
+//! | B's log | conflict? |
+//! |---|---|
+//! | ends in term 2, and index 9 is not committed | no: B has a deposed leader's entry |
+//! | is committed up to index 9 | yes |
+//! | has an entry of term 5 or later | yes: that entry's leader lacked A's entry 9 |
 
 use std::collections::BTreeSet;
 
@@ -17,7 +25,8 @@ pub struct HistoryReport {
     pub commit: Index,
     /// The newest committed entry. During a store transfer, it may be missing from the log.
     pub committed: EntryId,
-    /// No leader of a later term was needed to commit that entry.
+    /// The sender's term, in or before which `committed` was committed. So every leader from this
+    /// term on must have that entry.
     pub term: Term,
     pub is_voter: bool,
     /// The members with which the sender has found a conflict.

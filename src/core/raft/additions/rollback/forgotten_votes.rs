@@ -7,10 +7,15 @@
 //! who voted for it, but its disk still shows that it campaigned in term 5. So every handshake
 //! names the sender's `last_candidacy`. A restarted member *uses up* the highest of those terms, by
 //! voting for itself without campaigning. At worst, an election needs one more term.
+//!
+//! A candidate that is cut off may also still be collecting votes. With up to four voters, it is in
+//! the quorum that confirms a rolled-back member's leader (see `recovery`), so its campaign is
+//! over. With five or more, it can still win with the forgotten vote, while the rolled-back member
+//! helps the old leader to commit. So that member counts for no quorum until it has recovered, and
+//! recovers only once it has every voter's handshake.
 
 use solder_base::types::Term;
 
-use super::reports::PeerReports;
 use crate::state::State;
 
 /// The highest term in which this member may have been a candidate.
@@ -24,13 +29,11 @@ pub(crate) fn last_candidacy(state: &State) -> Term {
     Term(state.term().0.saturating_sub(1))
 }
 
-/// Returns whether no voter can be campaigning with a vote that this member has forgotten. Call it
-/// once a quorum of the other voters has confirmed a leader. With five or more voters, that quorum
-/// may not include the candidate, so each voter's handshake is needed.
-pub(super) fn knows_all_candidates(state: &State, reports: &PeerReports) -> bool {
+/// Returns whether a quorum without this member can leave out another voter, which may be
+/// campaigning with a vote that this member has forgotten.
+pub(super) fn may_miss_a_candidate(state: &State) -> bool {
     let membership = state.members.latest();
-    let have_all_confirmed = membership.voters.len() <= membership.quorum_size() + 1;
-    have_all_confirmed || !state.is_voter() || reports.has_all(&membership.voters, state.id())
+    state.is_voter() && membership.voters.len() > membership.quorum_size() + 1
 }
 
 /// Returns whether Raft's own rules would let this member vote in `term`.

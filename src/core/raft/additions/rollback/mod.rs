@@ -70,7 +70,8 @@ enum Storage {
     Unchecked(Unchecked),
     /// Normal operation.
     Trusted,
-    /// The member has lost synced data. It neither votes nor campaigns.
+    /// The member has lost synced data. It does not campaign, and votes only as one of
+    /// `two_voters`.
     RolledBack(Recovery),
 }
 
@@ -162,8 +163,7 @@ impl Rollback {
         if !recovery.has_reached_goal(state, self.log_match.index(state)) {
             return None;
         }
-        let may_have_lost_votes = recovery.loss().includes_end;
-        if may_have_lost_votes && !forgotten_votes::knows_all_candidates(state, &self.reports) {
+        if !self.counts_for_quorum(state) && !self.reports.has_all(state.voters(), state.id()) {
             return None;
         }
 
@@ -234,6 +234,12 @@ impl Rollback {
         }
     }
 
+    /// Returns whether this member's acknowledgements may commit entries and confirm reads.
+    pub(crate) fn counts_for_quorum(&self, state: &State) -> bool {
+        let Storage::RolledBack(recovery) = &self.storage else { return true };
+        !recovery.loss().includes_end || !forgotten_votes::may_miss_a_candidate(state)
+    }
+
     /// Returns whether the log is known to equal the leader's up to `index`.
     pub(crate) fn is_matched_up_to(&self, state: &State, index: Index) -> bool {
         if state.options.bugs.has(Bug::CommitUnmatched) && self.is_trusted() {
@@ -282,8 +288,7 @@ impl Rollback {
 
     pub(crate) fn record_handshake(&mut self, state: &State, peer: NodeId, memory: &PeerMemory) {
         // A log that has lost entries may not know all members.
-        let is_member = state.members.latest().contains(peer);
-        if is_member || (self.is_rolled_back(state) && self.reports.has_capacity()) {
+        if state.members.latest().contains(peer) || self.reports.has_capacity() {
             self.reports.record(peer, memory);
         }
 

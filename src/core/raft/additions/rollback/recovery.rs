@@ -5,7 +5,8 @@
 //! steps:
 //!
 //! 1. It *confirms* the leader by requesting a read index, and acknowledges nothing meanwhile.
-//! 2. It follows that leader as a new member would, and its acknowledgements count.
+//! 2. It follows that leader as a new member would, and its acknowledgements count. With five or
+//!    more voters they do not count yet (see `forgotten_votes`).
 //! 3. It votes again once its log is durable up to the read index, and also has every entry that it
 //!    had acknowledged to that same leader.
 //!
@@ -22,14 +23,15 @@ use crate::{Message, WalLoss};
 
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
-    /// Empty if a peer has revealed the rollback.
+    /// Names no members and no committed entry if a peer has revealed the rollback.
     loss: WalLoss,
     /// The latest term in which a peer remembers a vote or acknowledgement of this member.
     promised_term: Term,
     /// The highest index that this member acknowledged in `promised_term`.
     promised_index: Index,
     request: Option<ConfirmationRequest>,
-    /// Set once the leader is confirmed. The member has recovered when its log reaches this index.
+    /// Set once the leader of the current term is confirmed. The member has recovered when its log
+    /// reaches this index.
     goal: Option<Index>,
     /// An Append has arrived since the last heartbeat.
     has_new_append: bool,
@@ -48,9 +50,11 @@ impl Recovery {
         Recovery { loss, ..Recovery::default() }
     }
 
-    /// A peer remembers that this member reached `index` in `term`.
+    /// A peer remembers that this member reached `index` in `term`. The disk may have lost later
+    /// promises to other peers too.
     pub(super) fn after_promise(term: Term, index: Index) -> Recovery {
-        Recovery { promised_term: term, promised_index: index, ..Recovery::default() }
+        let loss = WalLoss { includes_end: true, ..WalLoss::default() };
+        Recovery { loss, promised_term: term, promised_index: index, ..Recovery::default() }
     }
 
     /// Starts over if another peer remembers more, and then returns true.

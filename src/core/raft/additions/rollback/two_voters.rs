@@ -9,6 +9,10 @@
 //! that is already recovering, for example from a damaged WAL, stays rolled back. It votes for and
 //! follows only the other voter, its *partner*. If both have lost data, neither is elected.
 //!
+//! The difficulty is to know that there are two voters, since the lost entries may have changed the
+//! membership. Suppose that B and C were the voters, A was added, and A and B committed entries
+//! while C was offline. C still reports two voters. Only a newer log, here A's, shows otherwise.
+//!
 //! A larger cluster should not shrink to two voters by demoting a healthy one. So autopilot treats
 //! a voter that is known to be rolled back as unreachable.
 
@@ -61,7 +65,8 @@ pub(super) fn is_partner(
 }
 
 /// Returns whether every member that may have formed a quorum with this member has reported an
-/// intact log.
+/// intact log. If a peer has revealed the rollback, `loss` names no members, and only the reported
+/// logs decide.
 fn has_all_witnesses(own_id: NodeId, reports: &PeerReports, loss: &WalLoss) -> bool {
     let mut witnesses = loss.members.voters.clone();
     if loss.includes_end {
