@@ -4,6 +4,9 @@
 //! takes several system calls, and almost every such timer is cancelled a moment later. So all
 //! requests first wait for one shared timer. Only the requests that are still running when it fires
 //! set timers of their own.
+//!
+//! With a timer for each request, a gRPC put runs 3% more instructions (`benches/instructions.py`),
+//! and takes up to 4% more CPU time.
 
 use std::cell::RefCell;
 use std::pin::Pin;

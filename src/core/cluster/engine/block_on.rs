@@ -10,6 +10,10 @@
 //! - *Idle*: it sleeps on a `Mailbox` until the engine's next deadline, and leaves the sockets to
 //!   the background thread. An event then costs two wake-ups, one for each thread.
 //!
+//! Neither mode is enough alone. If always idle, a member takes 1.6 times the CPU time for the gets
+//! of one client (`get-c1` in `benches/bench.py`). If always busy, three voters without clients
+//! take 1.6 times the CPU time, and wake three times as often.
+//!
 //! No other thread may stay in `async_io::block_on`, or the idle mode would save nothing.
 
 use std::future::poll_fn;

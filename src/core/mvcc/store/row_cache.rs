@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Each row of a range read costs two database lookups, and uncompacted history lies between the
-//! keys. Boards often poll the same few prefixes, so caching the rows pays off.
+//! keys. Boards often poll the same few prefixes, so caching the rows pays off. Without the cache,
+//! ranges of 100 keys (`range100-c16` in `benches/bench.py`) take 1.7 times the CPU time over gRPC.
 //!
 //! - A block holds the current version of every existing key within its bounds. Blocks do not
 //!   overlap.

@@ -5,6 +5,8 @@
 //! them as it goes. The protobuf encoder has to measure them first.
 //!
 //! If all ranges of a transaction are small, they are *prefetched* with one query to the store.
+//! With a query for each range, a transaction of 100 gets (`txn-gets` in `benches/operations.py`)
+//! takes over three times the CPU time.
 
 #[cfg(feature = "grpc")]
 mod grpc;
