@@ -1,7 +1,7 @@
 //! Checks that the directories inside a crate are layers: each imports only those below it. The
 //! compiler enforces the layers between crates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use test_support::repo_path;
@@ -126,6 +126,26 @@ fn layers_import_only_lower_layers() {
         }
     }
     assert!(violations.is_empty(), "move these down a layer, or pass them in: {violations:#?}");
+}
+
+/// Small files can hide a large object. A type that outgrows this limit needs to give a job away.
+#[test]
+fn no_type_of_raft_or_the_engine_has_methods_in_more_than_ten_files() {
+    for (dir, largest_type) in [("src/core/raft", "Node"), ("src/core/cluster/engine", "Engine")] {
+        let mut files_by_type = BTreeMap::<String, BTreeSet<_>>::new();
+        for (file, code) in sources_without_tests(&repo_path(dir)) {
+            for line in code.lines() {
+                let name = line.strip_prefix("impl ").and_then(|rest| rest.strip_suffix(" {"));
+                if let Some(name) = name.filter(|name| !name.contains(" for ")) {
+                    files_by_type.entry(name.to_owned()).or_default().insert(file.clone());
+                }
+            }
+        }
+        assert!(files_by_type.contains_key(largest_type), "found no {largest_type} in {dir}");
+
+        files_by_type.retain(|_, files| files.len() > 10);
+        assert!(files_by_type.is_empty(), "{files_by_type:#?}");
+    }
 }
 
 /// These crates compile beside the server, and leave the command line to `cli`.

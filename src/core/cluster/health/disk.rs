@@ -2,7 +2,8 @@
 //! rejected write.
 //!
 //! The leader pauses replication to a member with a full disk, and the others continue without it
-//! (see `raft::disk_space`). The engine raises an alarm only if the cluster needs that member.
+//! (see `additions::disk` in Raft). The engine raises an alarm only if the cluster needs that
+//! member.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

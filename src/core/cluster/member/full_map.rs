@@ -1,5 +1,5 @@
 //! Decides when a member whose map is full replaces its store with a fresh copy of the leader's.
-//! `raft::fresh_copy` explains why the member cannot continue from the log.
+//! Raft's `fresh_copy` explains why the member cannot continue from the log.
 //!
 //! A copy that does not fit wears the SD card for nothing, so the member first waits until the
 //! leader's store is small enough.

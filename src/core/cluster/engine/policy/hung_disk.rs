@@ -1,4 +1,5 @@
-//! Decides whether this board's disk is hung, so that Raft can act on it (see `raft::hung_disk`).
+//! Decides whether this board's disk is hung, so that Raft can act on it (see `additions::disk` in
+//! Raft).
 
 use std::mem;
 use std::time::Instant;
