@@ -49,13 +49,13 @@ pub enum Notice {
     /// This board's storage was rolled back: `by` remembers state that is not on the disk. The log
     /// ends at `last`. If `votes` is set, the board keeps voting, because the only other voter has
     /// every committed entry.
-    StorageIsOld { by: NodeId, last: EntryId, votes: bool },
+    RolledBack { by: NodeId, last: EntryId, votes: bool },
     /// The board has recovered everything it lost. The caller must reset its list of starts
     /// (`StartHistory::reset`).
-    StorageIsWhole { last: EntryId },
+    Recovered { last: EntryId },
     /// Leader: a peer had acknowledged the log up to `acknowledged`, but has less. The entries are
     /// sent again.
-    PeerIsOld { peer: NodeId, acknowledged: Index },
+    PeerLostEntries { peer: NodeId, acknowledged: Index },
     /// This voter's election timeout expired, but the leader was only silent for this long.
     LeaderWasSilent { silent_ticks: u32 },
 }

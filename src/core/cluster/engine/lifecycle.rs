@@ -74,6 +74,7 @@ impl Engine {
         Rc::new(Engine {
             budgets: Budgets::new(&options),
             options,
+            id: state.view.id(),
             start_number: state.view.identity.starts.last().number,
             state: RefCell::new(state),
             queue: RefCell::default(),

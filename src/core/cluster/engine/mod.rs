@@ -123,6 +123,8 @@ const MEASUREMENTS_MAX: usize = 2;
 /// The state that the event loop shares with the other tasks on the main thread.
 pub(crate) struct Engine {
     options: Rc<Options>,
+    /// Unlike `identity`, this can be read while the state is borrowed.
+    id: NodeId,
     /// The number of this process start. `member.toml` renumbers it after a rollback.
     pub(crate) start_number: u64,
     /// The Raft state machine, and the requests, leases and watches that depend on it.
@@ -209,7 +211,7 @@ impl Engine {
     }
 
     pub(crate) fn id(&self) -> NodeId {
-        self.identity().member
+        self.id
     }
 
     /// The current contents of `member.toml`.

@@ -22,7 +22,8 @@ const LISTED_MAX: usize = 5;
 
 impl Health {
     pub(super) fn conflict_condition(&self) -> Option<Condition> {
-        self.describe_conflict(self.engine.policies().conflicts.hides_keys(&self.engine.view()))
+        let hides_keys = self.engine.policies().conflicts.hides_keys(&self.engine.view());
+        self.describe_conflict(hides_keys)
     }
 
     fn describe_conflict(&self, hides_keys: bool) -> Option<Condition> {

@@ -54,14 +54,14 @@ impl RollbackLog {
     /// repaired.
     pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
         match *notice {
-            Notice::StorageIsOld { by, last, votes } => {
+            Notice::RolledBack { by, last, votes } => {
                 log_own_rollback(&engine.view().display_name(by), last, votes);
             }
-            Notice::StorageIsWhole { last } => {
+            Notice::Recovered { last } => {
                 self.rolled_back_since = None;
                 log::info!("this board has all data again, up to entry {last}, and can vote");
             }
-            Notice::PeerIsOld { peer, acknowledged } => {
+            Notice::PeerLostEntries { peer, acknowledged } => {
                 self.log_peer_rollback(&engine.view().display_name(peer), acknowledged);
             }
             Notice::LeaderWasSilent { .. } => {}

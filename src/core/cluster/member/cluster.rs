@@ -82,7 +82,7 @@ impl Cluster {
 
     /// Returns whether this is the first start of a member that has joined an existing cluster.
     pub fn has_just_joined(&self) -> bool {
-        self.start_number() == 1 && self.member.engine.identity().founded_s == 0
+        self.start_number() == 1 && self.member.engine.policies().publisher.founding_stamp_s() == 0
     }
 
     pub fn applied_index(&self) -> u64 {

@@ -160,7 +160,7 @@ impl Node {
         if let Some(acknowledged) = lost
             && acknowledged > Index(0)
         {
-            self.out.notices.push(Notice::PeerIsOld { peer, acknowledged });
+            self.out.notices.push(Notice::PeerLostEntries { peer, acknowledged });
         }
     }
 

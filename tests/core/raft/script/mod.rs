@@ -24,7 +24,7 @@
 //! | `n1 serves read 1/5 at index 7` | The read may be answered once the store has applied index 7 |
 //! | `n1 requests catch-up of n3` | n3 needs a copy of the leader's store (a snapshot) |
 //! | `n1@3 leader first=5 last=9@3 durable=8 …` | `status`: the log in memory, and how far it is synced |
-//! | `n3 reports StorageIsOld {…}` | A `Notice`. Here, n3 has detected a rollback: its disk lost synced data |
+//! | `n3 reports RolledBack {…}` | A `Notice`. Here, n3 has detected a rollback: its disk lost synced data |
 //! | `  n2 Replicate matched=8 next=10` | `status`: the leader's view of a peer |
 //!
 //! # Commands

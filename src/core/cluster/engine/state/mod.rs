@@ -291,7 +291,7 @@ impl EngineState {
             Effect::Respond { request, answer } => self.complete_request(request, answer),
             Effect::Notify(notice) => {
                 // This disk had lost acknowledged entries, and the leader has now sent them again.
-                if matches!(notice, Notice::StorageIsWhole { .. }) {
+                if matches!(notice, Notice::Recovered { .. }) {
                     self.outbox.rollback_repaired = true;
                     self.outbox.to_wal.push(WalJob::Recovered);
                 }

@@ -161,5 +161,6 @@ impl EngineState {
         view.timing = timing;
         view.replica.set_timeouts(&replica_options(&view.options, &timing, view.id()));
         self.leases.set_election_timeout(timing.election);
+        self.peers.table_dirty = true;
     }
 }

@@ -314,7 +314,7 @@ fn a_leader_reports_voters_that_cannot_reach_each_other() {
     state.policies.link_reports.on_report(&state.view, reporter, broken_links.clone());
     assert_eq!(state.policies.link_reports.disconnected_from(&state.view, peer), []);
     for id in [reporter, peer] {
-        receive(&mut state, id, term, Message::HeartbeatAck { round: 1, has_room: true });
+        receive(&mut state, id, term, Message::HeartbeatAck { round: 1, has_space: true });
     }
     assert_eq!(state.policies.link_reports.disconnected_from(&state.view, reporter), [peer]);
     assert_eq!(state.policies.link_reports.disconnected_from(&state.view, peer), [reporter]);
@@ -344,7 +344,7 @@ fn a_leader_hands_over_to_the_voter_that_reaches_a_cut_off_voter() {
     let term = elect_and_replicate(&mut state, [hub, cut_off]);
     while state.view.is_online(cut_off) {
         state.step(Event::Tick);
-        receive(&mut state, hub, term, Message::HeartbeatAck { round: 1, has_room: true });
+        receive(&mut state, hub, term, Message::HeartbeatAck { round: 1, has_space: true });
     }
     let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);

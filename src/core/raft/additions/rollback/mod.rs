@@ -147,7 +147,7 @@ impl Rollback {
             }
         } else {
             let votes = two_voters::is_one_of_two(state, &self.reports);
-            notices.push(Notice::StorageIsOld { by: peer, last: state.log.last(), votes });
+            notices.push(Notice::RolledBack { by: peer, last: state.log.last(), votes });
             if votes {
                 return None;
             }
@@ -171,7 +171,7 @@ impl Rollback {
         let term = self.term_to_use_up(state).unwrap_or(state.term());
         self.baseline.reset(term, state.log.last());
         self.restart.end();
-        Some(Notice::StorageIsWhole { last: state.log.last() })
+        Some(Notice::Recovered { last: state.log.last() })
     }
 }
 

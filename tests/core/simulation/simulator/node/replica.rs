@@ -133,8 +133,8 @@ impl Simulation {
     fn handle_notice(&mut self, id: NodeId, notice: Notice) -> SimResult {
         match notice {
             // The node has noticed that a fault replaced its storage with an older backup.
-            Notice::StorageIsOld { .. } => self.on_rollback_detected(id)?,
-            Notice::StorageIsWhole { .. } => self.on_recovered_from_rollback(id),
+            Notice::RolledBack { .. } => self.on_rollback_detected(id)?,
+            Notice::Recovered { .. } => self.on_recovered_from_rollback(id),
             _ => {}
         }
         Ok(())
