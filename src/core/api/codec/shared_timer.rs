@@ -5,8 +5,8 @@
 //! requests first wait for one shared timer. Only the requests that are still running when it fires
 //! set timers of their own.
 //!
-//! With a timer for each request, a gRPC put runs 3% more instructions (`benches/instructions.py`),
-//! and takes up to 4% more CPU time.
+//! With a timer for each request, a gRPC put runs 2 to 3% more instructions
+//! (`benches/instructions.py`), and takes up to 4% more CPU time.
 
 use std::cell::RefCell;
 use std::pin::Pin;
