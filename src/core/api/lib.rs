@@ -75,7 +75,7 @@ use self::auth::{Caller, PasswordChecker, reject_access_token, send_unauthorized
 pub use self::board_call_handlers::serve_board_calls;
 use self::calls::{CallCounters, HashCache, RenewalBudget, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls, watches_max};
-use self::codec::{ApiError, ApiResult, Code, SharedTimer, send_error, text};
+use self::codec::{ApiError, ApiResult, Code, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;
 pub use self::extension::Extension;
@@ -182,8 +182,6 @@ pub struct ApiState {
     pub options: Options,
     counters: CallCounters,
     probe_counters: monitoring::ProbeCounters,
-    /// For the timeouts that clients send with their requests.
-    timer: SharedTimer,
     /// For the requests that summarize the whole cluster.
     pacer: Pacer,
     /// For `solder status`, which must not queue behind those requests.
@@ -249,7 +247,6 @@ impl Api {
             options,
             counters: CallCounters::default(),
             probe_counters: monitoring::ProbeCounters::default(),
-            timer: SharedTimer::default(),
             pacer: Pacer::new(),
             status_pacer: Pacer::new(),
             lists: lists::ListQueues::default(),

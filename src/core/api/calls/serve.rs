@@ -252,7 +252,7 @@ impl PendingCall<'_> {
                 // A queued call (a lock or a campaign) handles its own timeout, because it has to
                 // leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
-                    let timeout = async { Err(self.deadline.timeout(self.api).await.into()) };
+                    let timeout = async { Err(self.deadline.timeout().await.into()) };
                     future::or(serving, timeout).await
                 } else {
                     serving.await

@@ -4,6 +4,7 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
+use async_io::Timer;
 use futures_lite::future::{or, pending};
 use solder_base::types::Error;
 use solder_http::Requester;
@@ -43,9 +44,11 @@ impl Deadline {
     }
 
     /// Returns after the client's timeout.
-    pub(crate) async fn timeout(self, api: &Api) -> ApiError {
+    pub(crate) async fn timeout(self) -> ApiError {
         match self.expires_at {
-            Some(expires_at) => api.timer.sleep_until(expires_at).await,
+            Some(expires_at) => {
+                Timer::at(expires_at).await;
+            }
             None => pending().await,
         }
 
@@ -67,7 +70,7 @@ impl Deadline {
             }
             ApiError::from(Error::NoLeader)
         };
-        Some(Box::pin(or(leader_lost, self.timeout(api))))
+        Some(Box::pin(or(leader_lost, self.timeout())))
     }
 }
 

@@ -9,7 +9,6 @@ mod grpc;
 pub mod prometheus;
 pub mod query;
 mod responder;
-mod shared_timer;
 mod streaming;
 pub mod text;
 
@@ -18,5 +17,4 @@ pub use self::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, s
 #[cfg(feature = "grpc")]
 pub use self::grpc::GrpcCall;
 pub use self::responder::{Interruption, Responder, send_error, send_error_with};
-pub use self::shared_timer::SharedTimer;
 pub use self::streaming::{StreamingCall, UNBUFFERED};
