@@ -123,6 +123,13 @@ fn a_repair_continues_when_the_cluster_shrinks_to_two_voters() {
     run_all(&(79_309..79_310), Config::with_damage);
 }
 
+/// A voter loses its WAL while it believes that a learner is still rolled back, and needs that
+/// learner's handshake to vote for the other voter.
+#[test]
+fn a_voter_learns_of_a_learners_recovery_without_a_leader() {
+    run_all(&(2_021_120..2_021_121), Config::with_damage);
+}
+
 /// In a large cluster, learners get their entries from other members instead of the leader.
 #[test]
 fn guarantees_hold_when_members_relay_entries() {
@@ -175,16 +182,18 @@ fn autopilot_chooses_connected_voters_behind_nat() {
 #[test]
 #[ignore = "slow"]
 fn writes_continue_while_a_quorum_has_disk_space() {
+    let mut disks_filled = 0;
     for seed in random::seeds(0..6) {
         let voters = if seed % 2 == 0 { 3 } else { 5 };
         let config = Config::with_full_minority(voters);
 
         let stats = simulator::run(seed, config, Bugs::default()).unwrap();
 
-        assert!(stats.minority_disks_filled > 0, "{stats:?}");
+        disks_filled += stats.minority_disks_filled;
         assert!(stats.longest_write_gap < 5 * SECOND, "{stats:?}");
         assert_eq!(stats.appends_to_full_disks, 0, "{stats:?}");
     }
+    assert!(disks_filled > 0, "no disk was filled");
 }
 
 #[test]

@@ -76,9 +76,12 @@ impl Simulation {
         loop {
             self.run_until(self.now + POLL_INTERVAL)?;
 
-            if self.now > started + STUCK_TIMEOUT && self.is_beyond_repair() {
-                self.stats.stuck_runs += 1;
-                return self.check_history();
+            if self.now > started + STUCK_TIMEOUT {
+                if self.is_beyond_repair() {
+                    self.stats.stuck_runs += 1;
+                    return self.check_history();
+                }
+                self.deliver_delayed_handshakes()?;
             }
 
             let members = self.member_statuses();

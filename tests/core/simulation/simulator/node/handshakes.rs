@@ -105,6 +105,17 @@ impl Simulation {
         Ok(())
     }
 
+    /// A real server repeats its handshake as soon as a flag in it changes. Here that waits for the
+    /// next message between the two nodes, which never comes if neither of them campaigns.
+    pub fn deliver_delayed_handshakes(&mut self) -> SimResult {
+        for id in self.node_ids() {
+            for peer in self.peers_of(id) {
+                self.exchange_handshakes(id, peer)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Delivers a handshake between two running nodes, unless the sender has nothing new to say.
     fn deliver_handshake(&mut self, from: NodeId, to: NodeId) -> SimResult {
         let receiver_start = self.process(to).start;
