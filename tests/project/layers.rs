@@ -133,7 +133,7 @@ fn layers_import_only_lower_layers() {
 fn no_type_of_raft_or_the_engine_has_methods_in_more_than_ten_files() {
     for (dir, largest_type) in [("src/core/raft", "Node"), ("src/core/cluster/engine", "Engine")] {
         let mut files_by_type = BTreeMap::<String, BTreeSet<_>>::new();
-        for (file, code) in sources_without_tests(&repo_path(dir)) {
+        for (file, code) in sources_without_tests(repo_path(dir)) {
             for line in code.lines() {
                 let name = line.strip_prefix("impl ").and_then(|rest| rest.strip_suffix(" {"));
                 if let Some(name) = name.filter(|name| !name.contains(" for ")) {
