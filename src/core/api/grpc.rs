@@ -4,7 +4,7 @@
 use solder_base::types::AuthError;
 use solder_client::rpc::v3_6::StatusRequest;
 use solder_cluster::auth::Need;
-use solder_http::{Closed, Header, Stream};
+use solder_http::{Closed, ResponseHeaders, Stream};
 
 use super::Api;
 use super::auth::{Caller, Needs, UserRule, authorization};
@@ -12,8 +12,6 @@ use super::calls::{self, Endpoint};
 use super::codec::{ApiError, ApiResult, Code, GrpcCall, status};
 use super::routes::Route;
 
-static NOT_GRPC_HEADERS: [Header; 1] =
-    [Header::from_static("content-type", "text/plain; charset=utf-8")];
 const NOT_GRPC_TEXT: &[u8] = b"this server uses HTTP/2 only for gRPC. Use HTTP/1.1 for other \
     requests, for example with `curl --http1.1`\n";
 
@@ -21,9 +19,10 @@ const NOT_GRPC_TEXT: &[u8] = b"this server uses HTTP/2 only for gRPC. Use HTTP/1
 pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed> {
     let content_type = stream.requester().header("content-type").unwrap_or_default();
     if stream.method() != "POST" || !content_type.starts_with(b"application/grpc") {
-        stream.start(status::UNSUPPORTED_MEDIA_TYPE, &NOT_GRPC_HEADERS)?;
+        let headers = ResponseHeaders::default().with("content-type", "text/plain; charset=utf-8");
+        stream.start(status::UNSUPPORTED_MEDIA_TYPE, headers)?;
         stream.send(NOT_GRPC_TEXT.into()).await?;
-        return stream.finish(&[]);
+        return stream.finish(ResponseHeaders::default());
     }
 
     let endpoint = find_endpoint(api, stream.path());

@@ -49,7 +49,7 @@ pub use exchange::Exchange;
 pub use guard::{BoardIdentity, OriginGuard, RequestSource};
 pub use head::{Framing, HeadError, RequestHead, parse_head};
 #[cfg(feature = "grpc")]
-pub use http2::{AuthorityRewriter, Header, LimitError, MessageProgress, Stream};
+pub use http2::{AuthorityRewriter, LimitError, MessageProgress, ResponseHeaders, Stream};
 pub use limits::{Limits, Options, Traffic};
 pub use listener::{BindError, Listener};
 pub use requester::Requester;

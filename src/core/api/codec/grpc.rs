@@ -16,6 +16,7 @@ use std::fmt::Write;
 use std::io::Read as _;
 use std::mem;
 use std::rc::Rc;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -24,7 +25,7 @@ use solder_base::budget::BudgetPermit;
 use solder_base::signal::within;
 use solder_client::rpc::Message;
 use solder_client::rpc::proto::Writer;
-use solder_http::{Closed, Header, MessageProgress, Stream};
+use solder_http::{Closed, MessageProgress, ResponseHeaders, Stream};
 
 use super::errors::{ApiError, ApiResult, Code, HandlerResult, status};
 
@@ -44,8 +45,10 @@ const RESPONSE_CAPACITY_BYTES: usize = 256;
 /// clock may be slower than this board's.
 const DEADLINE_GRACE: Duration = Duration::from_millis(250);
 
-static RESPONSE_HEADERS: [Header; 1] = [Header::from_static("content-type", "application/grpc")];
-static OK_TRAILERS: [Header; 1] = [Header::from_static("grpc-status", "0")];
+static RESPONSE_HEADERS: LazyLock<ResponseHeaders> =
+    LazyLock::new(|| ResponseHeaders::default().with_static("content-type", "application/grpc"));
+static OK_TRAILERS: LazyLock<ResponseHeaders> =
+    LazyLock::new(|| ResponseHeaders::default().with_static("grpc-status", "0"));
 
 /// One gRPC call: reads request messages, and writes response messages and the status.
 pub struct GrpcCall<'s> {
@@ -241,7 +244,7 @@ impl<'s> GrpcCall<'s> {
     /// client's flow-control window. Borrowed bytes must be covered by the share that is held.
     pub(crate) async fn send(&mut self, bytes: impl Into<Cow<'_, [u8]>>) -> Result<(), Closed> {
         if !self.stream.is_started() {
-            self.stream.start(status::OK, &RESPONSE_HEADERS)?;
+            self.stream.start(status::OK, RESPONSE_HEADERS.clone())?;
         }
         self.stream.send(bytes.into()).await
     }
@@ -260,29 +263,27 @@ impl<'s> GrpcCall<'s> {
 
     /// Ends the call by sending its status.
     pub(crate) fn finish(&mut self, result: Result<(), &ApiError>) -> Result<(), Closed> {
-        let trailers: &[Header] = match result {
-            Ok(()) => &OK_TRAILERS,
-            Err(error) => &error_trailers(error),
+        let trailers = match result {
+            Ok(()) => OK_TRAILERS.clone(),
+            Err(error) => error_trailers(error),
         };
         if self.stream.is_started() {
             return self.stream.finish(trailers);
         }
 
         // A response without messages carries its status in the headers ("Trailers-Only").
-        self.stream.reply(status::OK, &[&RESPONSE_HEADERS, trailers].concat())
+        self.stream.reply(status::OK, RESPONSE_HEADERS.clone().followed_by(trailers))
     }
 }
 
-fn error_trailers(error: &ApiError) -> Vec<Header> {
-    let mut trailers = Vec::new();
-    let mut add = |name, text: &str| trailers.extend(Header::new(name, &percent_encode(text)));
-
-    add("grpc-status", &(error.code as u32).to_string());
-    add("grpc-message", &error.message);
-    if let Some(reason) = &error.explanation {
-        add("explanation", reason);
+fn error_trailers(error: &ApiError) -> ResponseHeaders {
+    let trailers = ResponseHeaders::default()
+        .with("grpc-status", &(error.code as u32).to_string())
+        .with("grpc-message", &percent_encode(&error.message));
+    match &error.explanation {
+        Some(reason) => trailers.with("explanation", &percent_encode(reason)),
+        None => trailers,
     }
-    trailers
 }
 
 /// Moves bytes from `source` to `buffer` until `buffer` has `length` bytes or `source` is empty.

@@ -28,8 +28,10 @@ impl RequestHeaders {
             return None;
         }
 
-        // A request has few headers, so a search is faster than hashing the name.
-        let found = self.map.iter().find(|(key, _)| key.as_str().eq_ignore_ascii_case(name));
+        // A request has few headers, so a search is faster than hashing the name. Most names are in
+        // lower case already, and an exact comparison is faster.
+        let is_match = |key: &str| key == name || key.eq_ignore_ascii_case(name);
+        let found = self.map.iter().find(|(key, _)| is_match(key.as_str()));
         found.map(|(_, value)| value.as_bytes())
     }
 
@@ -38,30 +40,27 @@ impl RequestHeaders {
     }
 }
 
-/// A header or trailer of a response. Its name must be in lower case.
-#[derive(Clone)]
-pub struct Header {
-    name: HeaderName,
-    value: HeaderValue,
-}
+/// The headers or trailers of a response. A clone is cheaper than building the same headers again.
+#[derive(Clone, Default)]
+pub struct ResponseHeaders(pub(super) HeaderMap);
 
-impl Header {
-    /// For a `static`, which is validated at compile time and sent without a copy.
-    pub const fn from_static(name: &'static str, value: &'static str) -> Header {
-        Header { name: HeaderName::from_static(name), value: HeaderValue::from_static(value) }
+impl ResponseHeaders {
+    /// Adds a header, unless its value contains a control character. `name` must be in lower case.
+    pub fn with(mut self, name: &'static str, value: &str) -> ResponseHeaders {
+        if let Ok(value) = HeaderValue::from_str(value) {
+            self.0.insert(HeaderName::from_static(name), value);
+        }
+        self
     }
 
-    /// Returns `None` if the value contains a control character.
-    pub fn new(name: &'static str, value: &str) -> Option<Header> {
-        let value = HeaderValue::from_str(value).ok()?;
-        Some(Header { name: HeaderName::from_static(name), value })
+    /// Like `with`, for a valid value. Clones then share its bytes without counting references.
+    pub fn with_static(mut self, name: &'static str, value: &'static str) -> ResponseHeaders {
+        self.0.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+        self
     }
-}
 
-pub(super) fn header_map(headers: &[Header]) -> HeaderMap {
-    let mut map = HeaderMap::with_capacity(headers.len());
-    for header in headers {
-        map.insert(header.name.clone(), header.value.clone());
+    pub fn followed_by(mut self, others: ResponseHeaders) -> ResponseHeaders {
+        self.0.extend(others.0);
+        self
     }
-    map
 }

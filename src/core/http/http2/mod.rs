@@ -36,8 +36,8 @@ use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
 
 pub use self::authority::AuthorityRewriter;
-pub use self::headers::Header;
 pub(crate) use self::headers::RequestHeaders;
+pub use self::headers::ResponseHeaders;
 use self::stall::ConnectionProgress;
 pub use self::stall::MessageProgress;
 pub use self::stream::{LimitError, Stream};

@@ -23,7 +23,7 @@ use http::{Method, Response, StatusCode};
 use solder_base::budget::BudgetPermit;
 use solder_base::signal::returning;
 
-use super::headers::{Header, RequestHeaders, header_map};
+use super::headers::{RequestHeaders, ResponseHeaders};
 use super::stall::MessageProgress;
 use super::{Chunk, FRAME_BYTES, Http2Session, STREAM_BYTES};
 use crate::limits::{BODY_BYTES_EXEMPT, PROGRESS_BYTES_MIN};
@@ -244,7 +244,7 @@ impl Stream {
 /// Sending the response.
 impl Stream {
     /// Begins the response.
-    pub fn start(&mut self, status: u16, headers: &[Header]) -> Result<(), Closed> {
+    pub fn start(&mut self, status: u16, headers: ResponseHeaders) -> Result<(), Closed> {
         self.output = Some(self.respond(status, headers, false)?);
         Ok(())
     }
@@ -254,19 +254,19 @@ impl Stream {
     }
 
     /// Sends a response without a body.
-    pub fn reply(&mut self, status: u16, headers: &[Header]) -> Result<(), Closed> {
+    pub fn reply(&mut self, status: u16, headers: ResponseHeaders) -> Result<(), Closed> {
         self.respond(status, headers, true).map(drop)
     }
 
     fn respond(
         &mut self,
         status: u16,
-        headers: &[Header],
+        headers: ResponseHeaders,
         is_end: bool,
     ) -> Result<SendStream<Chunk>, Closed> {
         let mut response = Response::new(());
         *response.status_mut() = StatusCode::from_u16(status).map_err(|_| Closed)?;
-        *response.headers_mut() = header_map(headers);
+        *response.headers_mut() = headers.0;
         self.response.send_response(response, is_end).map_err(|_| Closed)
     }
 
@@ -336,9 +336,9 @@ impl Stream {
     }
 
     /// Ends the response with headers that follow its body.
-    pub fn finish(&mut self, trailers: &[Header]) -> Result<(), Closed> {
+    pub fn finish(&mut self, trailers: ResponseHeaders) -> Result<(), Closed> {
         let output = self.output.as_mut().expect("the response has begun");
-        output.send_trailers(header_map(trailers)).map_err(|_| Closed)
+        output.send_trailers(trailers.0).map_err(|_| Closed)
     }
 
     /// Ends a stream whose response the client no longer needs.

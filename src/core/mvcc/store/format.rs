@@ -51,6 +51,7 @@
 //! Throughout the store, a key's *prefix* is the encoded user key, without the revision.
 
 use crc32fast::Hasher;
+use postcard::ser_flavors::Size;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 use solder_base::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
@@ -134,7 +135,7 @@ pub(super) fn key_prefix(key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(key.len() + RUN_BYTES + SHORT_REV_BYTES_MAX);
     let mut rest = key;
     loop {
-        let plain = rest.iter().position(|&byte| byte == 0).unwrap_or(rest.len());
+        let plain = memchr::memchr(0, rest).unwrap_or(rest.len());
         bytes.extend_from_slice(&rest[..plain]);
 
         let zeros = rest[plain..].iter().take_while(|&&byte| byte == 0).count();
@@ -274,7 +275,7 @@ fn bad_version_key(bytes: &[u8]) -> StoreError {
 }
 
 pub(super) fn encode_version(version: &Version) -> Vec<u8> {
-    encode(version, Vec::with_capacity(16))
+    encode(version, 0)
 }
 
 pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
@@ -283,12 +284,8 @@ pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
 }
 
 pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &[u8]) -> Vec<u8> {
-    /// Enough for a typical `Version` and the lengths of the key and value.
-    const FIELDS_BYTES: usize = 24;
-
     let body = RecordBody { version: *version, key: RawBytes(key), value: RawBytes(value) };
-    let capacity = CRC_BYTES + FIELDS_BYTES + key.len() + value.len();
-    encode_with_checksum(&rev_key(rev), &body, capacity)
+    encode_with_checksum(&rev_key(rev), &body)
 }
 
 /// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than
@@ -328,7 +325,7 @@ pub(super) fn decode_member_key(bytes: &[u8]) -> Result<NodeId, StoreError> {
 
 /// Encodes a row's value without a checksum, as in `leases`.
 pub(super) fn encode_plain<T: Serialize>(value: &T) -> Vec<u8> {
-    encode(value, Vec::with_capacity(32))
+    encode(value, 0)
 }
 
 pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StoreError> {
@@ -337,7 +334,7 @@ pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Res
 
 /// Encodes a row of `meta`, with a checksum.
 pub(super) fn encode_meta<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
-    encode_with_checksum(name.as_bytes(), value, 0)
+    encode_with_checksum(name.as_bytes(), value)
 }
 
 /// Decodes a row of `meta`. Also returns the bytes after the value.
@@ -350,16 +347,19 @@ pub(super) fn decode_meta<'a, T: DeserializeOwned>(
     postcard::take_from_bytes(body).map_err(|error| StoreError::corrupt(format!("{name}: {error}")))
 }
 
-fn encode<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
+/// Encodes `value` after `offset` zero bytes. The result has no spare capacity, which a layer would
+/// have to release.
+fn encode<T: Serialize>(value: &T, offset: usize) -> Vec<u8> {
+    let size =
+        postcard::serialize_with_flavor(value, Size::default()).expect("counting cannot fail");
+    let mut bytes = Vec::with_capacity(offset + size);
+    bytes.resize(offset, 0);
     postcard::to_io(value, bytes).expect("writing to a Vec cannot fail")
 }
 
-/// Encodes `body` after a checksum of `key` and `body`. `capacity` is a hint for the allocation.
-fn encode_with_checksum<T: Serialize>(key: &[u8], body: &T, capacity: usize) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(capacity);
-    bytes.extend_from_slice(&[0; CRC_BYTES]);
-    bytes = encode(body, bytes);
-
+/// Encodes `body` after a checksum of `key` and `body`.
+fn encode_with_checksum<T: Serialize>(key: &[u8], body: &T) -> Vec<u8> {
+    let mut bytes = encode(body, CRC_BYTES);
     let crc = checksum(key, &bytes[CRC_BYTES..]);
     bytes[..CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
     bytes

@@ -77,8 +77,9 @@ impl Applier<'_> {
     fn hash_row(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         // An impossible length distinguishes a deleted row from a row with an empty value.
         let value_len = value.map_or(u32::MAX, |value| value.len() as u32);
-        self.hasher.update(&[table as u8]);
-        self.hasher.update(&(key.len() as u32).to_le_bytes());
+        let mut head = [table as u8; 5];
+        head[1..].copy_from_slice(&(key.len() as u32).to_le_bytes());
+        self.hasher.update(&head);
         self.hasher.update(key);
         self.hasher.update(&value_len.to_le_bytes());
         self.hasher.update(value.unwrap_or_default());

@@ -217,16 +217,14 @@ impl RaftLog {
     /// `bytes_max`. The first entry after `base` always fits.
     fn range(&self, from: Index, last: Index, base: Index, bytes_max: u64) -> Vec<Entry> {
         let base_bytes = self.cumulative_at(base);
-
-        let mut entries = Vec::new();
-        for index in from.0..=last.0 {
-            let Some(slot) = self.slot(Index(index)) else { break };
+        let fits = |slot: &&LogSlot| {
             let is_first = slot.entry.id.index == base.next();
-            if !is_first && slot.cumulative_bytes - base_bytes > bytes_max {
-                break;
-            }
-            entries.push(slot.entry.clone());
-        }
+            is_first || slot.cumulative_bytes - base_bytes <= bytes_max
+        };
+
+        let slots = (from.0..=last.0).map_while(|index| self.slot(Index(index))).take_while(fits);
+        let mut entries = Vec::with_capacity(slots.clone().count());
+        entries.extend(slots.map(|slot| slot.entry.clone()));
         entries
     }
 
