@@ -5,7 +5,7 @@ use solder_base::types::{
     StartHistory, Term,
 };
 use solder_raft::{
-    Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, WalLoss,
+    Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, WalLoss, WriteTicket,
 };
 
 const OWN_ID: NodeId = NodeId(1);
@@ -225,4 +225,33 @@ fn an_unknown_peer_can_show_that_there_are_more_than_two_voters() {
     node.on_handshake(NodeId(3), PeerMemory { last: EntryId::new(5, 20), ..WITNESS });
 
     assert!(node.is_rolled_back() && !grants_vote(&mut node, 2, 6));
+}
+
+#[test]
+fn a_stalled_disk_gets_a_bounded_number_of_writes() {
+    let mut node = start(voters(3), None, true);
+
+    let mut acks = 0;
+    for index in 11..2000 {
+        let entries = vec![Entry { id: EntryId::new(5, index), payload: Payload::Empty }];
+        let append = Message::Append { prev: node.last(), entries, commit: LAST.index };
+        acks += deliver(&mut node, 2, 5, append).len();
+    }
+
+    assert_eq!(acks, 1024);
+    assert_eq!(node.durable(), LAST.index);
+}
+
+#[test]
+fn a_leader_learns_only_of_commits_in_its_own_log() {
+    let mut node = start(voters(3), None, true);
+    deliver(&mut node, 2, 5, Message::TimeoutNow);
+    node.persisted(WriteTicket(1));
+    deliver(&mut node, 2, 6, Message::VoteResponse { pre: false, granted: true });
+
+    node.learn_committed(EntryId::new(5, 11));
+    assert_eq!(node.commit(), LAST.index);
+
+    node.learn_committed(EntryId::new(6, 11));
+    assert_eq!(node.commit(), Index(11));
 }
