@@ -212,6 +212,7 @@ fn counts_for_no_quorum_while_a_forgotten_vote_can_elect_another_leader() {
         // It still follows, and acknowledges what the others have committed.
         assert_eq!(deliver(&mut node, 2, 5, append(11)), [accepted(11)]);
 
+        assert!(node.awaited_voters().eq([NodeId(5)]));
         node.on_handshake(NodeId(5), INTACT);
         assert!(deliver(&mut node, 2, 5, heartbeat.clone()).contains(&round_acked));
     }

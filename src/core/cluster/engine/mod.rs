@@ -19,8 +19,9 @@
 //! 1. `messages`: what goes in and what comes out.
 //! 2. `event_loop`: one turn, from the input to the dispatch of the output.
 //! 3. `view`: the facts about this member.
-//! 4. `state`: the turn itself, and then its `requests`, `storage` and `peers`.
-//! 5. `requests::proposals`, `requests::queries` and `requests::range`: a client's write and read.
+//! 4. `requests::proposals`, `requests::queries` and `requests::range`: a client's task starts a
+//!    write or a read, and waits.
+//! 5. `state`: the turn itself, and then its side of `requests`, `storage` and `peers`.
 //! 6. `lifecycle` and `state::failure`: starting, stopping and halting.
 //! 7. `state::policies`: where the policies' decisions are performed. `policy` lists them.
 //!
@@ -33,8 +34,8 @@
 //!
 //! Invariants:
 //!
-//! - A write is acknowledged only after the WAL has synced it. After a failed sync, nothing is
-//!   acknowledged.
+//! - A write is acknowledged only after the WALs of a quorum have synced it. After a failed sync,
+//!   this member acknowledges nothing.
 //! - The main thread does not wait for the WAL or the database. It does sync `member.toml` on rare
 //!   occasions (`update_identity`, `reset_starts`).
 //! - `Options` bounds memory use, regardless of what clients do.

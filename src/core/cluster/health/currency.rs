@@ -11,7 +11,7 @@ use solder_base::input::format_elapsed;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
 
-use super::Health;
+use super::{Health, rollback};
 
 /// The pause between checks if nothing needs them promptly, and nothing hints at a problem.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(15);
@@ -65,7 +65,7 @@ impl Health {
         let is_stale = !self.engine.view().has_disk_space()
             || self.is_check_overdue()
             || node.is_catching_up()
-            || node.is_rolled_back();
+            || rollback::lacks_data(&node);
         self.has_leader() && !is_stale
     }
 
@@ -154,7 +154,7 @@ impl Health {
 
     pub(super) fn stall_condition(&self) -> Option<Condition> {
         let has_known_cause = !self.engine.view().has_disk_space()
-            || self.engine.raft().is_rolled_back()
+            || rollback::lacks_data(&self.engine.raft())
             || self.engine.policies().conflicts.is_in_conflict()
             || self.check_intact().is_err();
         if !self.is_stalled() || has_known_cause {

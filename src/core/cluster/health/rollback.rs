@@ -17,7 +17,7 @@ use solder_base::types::notes::NO_LEADER;
 use solder_base::types::{EntryId, Index, scaled_timeout};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
-use solder_raft::Notice;
+use solder_raft::{Node, Notice};
 
 use crate::engine::Engine;
 use crate::remedy::{self, Card, Responders};
@@ -50,8 +50,7 @@ impl RollbackLog {
         }
     }
 
-    /// Logs a notice from Raft. In their names, "old" means rolled back, and "whole" means
-    /// repaired.
+    /// Logs a notice from Raft.
     pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
         match *notice {
             Notice::RolledBack { by, last, votes } => {
@@ -119,11 +118,28 @@ fn log_own_rollback(reporter: &str, last: EntryId, still_votes: bool) {
     );
 }
 
+/// Returns whether this member is rolled back, and does not only wait for other voters to connect.
+pub(super) fn lacks_data(node: &Node) -> bool {
+    node.is_rolled_back() && node.awaited_voters().next().is_none()
+}
+
 /// Why this member is not ready, for its status and `/readyz`.
 pub(super) fn condition(engine: &Engine) -> Option<Condition> {
     let node = engine.raft();
     if !node.is_rolled_back() {
         return None;
+    }
+
+    let awaited: Vec<_> = node.awaited_voters().map(|id| engine.view().display_name(id)).collect();
+    if !awaited.is_empty() {
+        let awaited = awaited.join(", ");
+        return Some(STORAGE_ROLLED_BACK.with(
+            format!(
+                "this board's storage was rolled back. It has all data again, but does not vote \
+                 until it has heard from every voter. It is waiting for {awaited}"
+            ),
+            "start each of those boards, or remove it with `solder member remove NAME`",
+        ));
     }
 
     let state = if node.is_leader_confirmed() {

@@ -2,7 +2,7 @@
 //!
 //! `new_board` finds or founds a cluster and asks to join it. `cluster` issues invitations and
 //! admits the board. The protocol between them, with its proof of the secret, is in
-//! `solder_peer::exchange::join`.
+//! `exchange/join` and `protocol/join_proof.rs` of `solder_peer`.
 
 mod cluster;
 mod new_board;

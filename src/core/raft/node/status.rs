@@ -170,6 +170,12 @@ impl Node {
         self.rollback.may_follow(&self.state)
     }
 
+    /// The voters that must connect before this rolled-back member can vote again. Empty until it
+    /// has all lost entries again.
+    pub fn awaited_voters(&self) -> impl Iterator<Item = NodeId> {
+        self.rollback.awaited_voters(&self.state)
+    }
+
     /// Leader: the peer last reported that it is rolled back, so it does not vote.
     pub fn is_peer_rolled_back(&self, peer: NodeId) -> bool {
         self.state.peer(peer).is_some_and(|progress| progress.is_rolled_back)

@@ -79,6 +79,31 @@ fn rolled_back_follower_catches_up_and_counts_for_the_quorum_again() {
     wait_for_local_value(&cluster, follower, "key", "2");
 }
 
+/// The offline voter may be campaigning with a vote that the rolled-back member has forgotten.
+#[test]
+#[ignore = "slow"]
+fn one_of_five_voters_serves_clients_while_it_waits_for_an_offline_voter() {
+    require::solder();
+    let mut cluster = Cluster::with_voters(5);
+    let [offline, restored] = [3, 4];
+    save_images(&mut cluster, &[restored]);
+    cluster.move_leader_to(0);
+    replicate(&cluster, "1");
+
+    cluster.kill(offline);
+    roll_back(&mut cluster, &[restored]);
+    cluster.spawn(restored);
+
+    cluster.wait_for_log(restored, ROLLED_BACK_LOG);
+    wait::until("the member is ready", || get(cluster.address(restored), "/readyz").status == 200);
+    cluster.put(restored, "key", "2");
+    assert_eq!(cluster.value(restored, "key").as_deref(), Some("2"));
+    assert_contains(get(cluster.address(restored), "/page/overview").text(), "waiting for m3");
+
+    cluster.spawn(offline);
+    cluster.wait_for_log(restored, "has all data again, up to entry");
+}
+
 #[test]
 #[ignore = "slow"]
 fn rolled_back_majority_rejects_writes_and_suggests_recovery() {

@@ -159,11 +159,7 @@ impl Rollback {
     /// Trusts rolled-back storage once all lost entries are durable again. The node must then
     /// replace the `ROLLED_BACK` vote, and use up the `term_to_use_up`.
     pub(crate) fn try_finish_recovery(&mut self, state: &State) -> Option<Notice> {
-        let Storage::RolledBack(recovery) = &self.storage else { return None };
-        if !recovery.has_reached_goal(state, self.log_match.index(state)) {
-            return None;
-        }
-        if !self.counts_for_quorum(state) && !self.reports.has_all(state.voters(), state.id()) {
+        if !self.has_regained_entries(state) || self.awaited_voters(state).next().is_some() {
             return None;
         }
 
@@ -238,6 +234,18 @@ impl Rollback {
     pub(crate) fn counts_for_quorum(&self, state: &State) -> bool {
         let Storage::RolledBack(recovery) = &self.storage else { return true };
         !recovery.loss().includes_end || !forgotten_votes::may_miss_a_candidate(state)
+    }
+
+    fn has_regained_entries(&self, state: &State) -> bool {
+        let Storage::RolledBack(recovery) = &self.storage else { return false };
+        recovery.has_reached_goal(state, self.log_match.index(state))
+    }
+
+    /// The voters whose handshakes are all that a recovery still needs.
+    pub(crate) fn awaited_voters(&self, state: &State) -> impl Iterator<Item = NodeId> {
+        let is_needed = self.has_regained_entries(state) && !self.counts_for_quorum(state);
+        let is_missing = |id: NodeId| id != state.id() && self.reports.log_end(id).is_none();
+        state.voters().iter().copied().filter(move |&id| is_needed && is_missing(id))
     }
 
     /// Returns whether the log is known to equal the leader's up to `index`.
