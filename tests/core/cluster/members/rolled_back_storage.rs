@@ -98,7 +98,7 @@ fn one_of_five_voters_serves_clients_while_it_waits_for_an_offline_voter() {
     wait::until("the member is ready", || get(cluster.address(restored), "/readyz").status == 200);
     cluster.put(restored, "key", "2");
     assert_eq!(cluster.value(restored, "key").as_deref(), Some("2"));
-    assert_contains(get(cluster.address(restored), "/page/overview").text(), "waiting for m3");
+    assert_contains(&get(cluster.address(restored), "/page/overview").text, "waiting for m3");
 
     cluster.spawn(offline);
     cluster.wait_for_log(restored, "has all data again, up to entry");
