@@ -24,6 +24,7 @@ fn start_two_boards() -> Cluster {
     require::solder();
     let mut cluster = Cluster::with_voters(1);
     cluster.join_learner();
+    wait::until("m1 has published its name", || cluster.member_ids(0).contains_key("m1"));
     cluster
 }
 
