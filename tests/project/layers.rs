@@ -21,6 +21,10 @@ struct LayeredDir {
 
 const LAYERS: &[LayeredDir] = &[
     LayeredDir {
+        path: "core/common",
+        bottom_up: &[&["types", "system", "signal"], &["input"], &["secret"], &["tls"]],
+    },
+    LayeredDir {
         path: "core/base",
         bottom_up: &[
             &["types", "system", "signal", "budget", "blocking"],

@@ -7,7 +7,7 @@ use std::future::pending;
 use std::sync::Once;
 use std::thread;
 
-use smol::{Executor, Task};
+use async_executor::{Executor, Task};
 
 static EXECUTOR: Executor<'static> = Executor::new();
 

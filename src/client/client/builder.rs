@@ -12,8 +12,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use solder_base::input;
-use solder_base::tls::{Trust, read_certificates};
+use solder_common::input;
+use solder_common::tls::{Trust, read_certificates};
 
 use super::{Client, ClientError, Endpoint, Error, Options, Security};
 use crate::rpc::{KnownMembersResponse, MemberListRequest};

@@ -15,9 +15,9 @@ use std::time::Duration;
 use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
 use rustix::net::sockopt;
-use solder_base::input::chunked::BadChunk;
-use solder_base::secret::SecretUrl;
-use solder_base::signal::within;
+use solder_common::input::chunked::BadChunk;
+use solder_common::secret::SecretUrl;
+use solder_common::signal::within;
 
 use super::body::{Framing, Progress};
 use super::head::{ProtocolError, ResponseHead};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Bytes, KeyRange};
+use solder_common::types::{Bytes, KeyRange};
 
 use super::{Client, ClientError};
 use crate::rpc::{KeyValue, RangeRequest};

@@ -5,11 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::{fmt, io};
+use std::{fmt, io, thread};
 
-use smol::lock::Semaphore;
-use solder_base::input;
-use solder_base::secret::SecretUrl;
+use async_lock::Semaphore;
+use solder_common::input;
+use solder_common::secret::SecretUrl;
 
 use super::Security;
 
@@ -140,12 +140,15 @@ impl Endpoint {
 
         let host_and_port = (self.host.clone(), self.port);
         let permit = self.lookups.acquire_arc().await;
-        let lookup = smol::unblock(move || {
+        let (sender, receiver) = async_channel::bounded(1);
+        thread::Builder::new().name("solder-lookup".to_owned()).spawn(move || {
             // The thread holds the permit, because it continues if the caller gives up.
             let _permit = permit;
-            host_and_port.to_socket_addrs()
-        });
-        Ok(lookup.await?.collect())
+            let _ = sender.try_send(host_and_port.to_socket_addrs());
+        })?;
+
+        let lookup = receiver.recv().await.map_err(io::Error::other)?;
+        Ok(lookup?.collect())
     }
 }
 

@@ -3,47 +3,62 @@
 //! `ClientError` is a failed request. Released programs match all of its variants, so it cannot
 //! grow. `Error` adds everything else that can go wrong.
 
-use solder_base::types::AuthError;
+use std::fmt;
+
+use solder_common::types::AuthError;
 
 use super::ErrorKind;
 use super::error_kind::is_overload;
 
 /// Why an operation failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
     /// The cluster rejected a request, or did not respond.
-    #[error("{}", explain(.0))]
     Request(ClientError),
     /// An address, a file or an argument cannot be used. Nothing was changed.
-    #[error("{0}")]
     Invalid(String),
     /// A key or value was requested as text, but is not UTF-8.
-    #[error("the key {key} or its value is not UTF-8 text. Read it as bytes")]
     NotText { key: String },
     /// The lease has expired or was revoked, and its keys were deleted.
-    #[error("the lease has expired or was revoked, and its keys were deleted")]
     LeaseLost,
     /// The lock was deleted, or could not be renewed in time.
-    #[error("the lock was lost, so another client may hold it soon")]
     LockLost,
     /// There is no such device, or the client may not see it.
-    #[error("{0}")]
     NoSuchDevice(String),
     /// The device's board does not respond. The command will never take effect.
-    #[error("{0}")]
     BoardOffline(String),
     /// A limit keeps the output off. The command will never take effect.
-    #[error("{0}")]
     BlockedByLimit(String),
     /// The command does not fit the device, or the device could not execute it.
-    #[error("{0}")]
     CommandFailed(String),
     /// A device command may have taken effect, or may still do so. Read the device's state before
     /// you repeat a toggle or a pulse.
-    #[error("{0}")]
     OutcomeUnknown(String),
 }
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Request(error) => f.write_str(&explain(error)),
+            Error::Invalid(message) => f.write_str(message),
+            Error::NotText { key } => {
+                write!(f, "the key {key} or its value is not UTF-8 text. Read it as bytes")
+            }
+            Error::LeaseLost => {
+                f.write_str("the lease has expired or was revoked, and its keys were deleted")
+            }
+            Error::LockLost => f.write_str("the lock was lost, so another client may hold it soon"),
+            Error::NoSuchDevice(message) => f.write_str(message),
+            Error::BoardOffline(message) => f.write_str(message),
+            Error::BlockedByLimit(message) => f.write_str(message),
+            Error::CommandFailed(message) => f.write_str(message),
+            Error::OutcomeUnknown(message) => f.write_str(message),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
 
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
@@ -81,16 +96,13 @@ impl Error {
 }
 
 /// Why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
     /// The server returned an error, with a gRPC code and etcd's message.
-    #[error("{message}")]
     Refused { code: u32, message: String },
     /// No endpoint accepted a connection, so nothing was sent. Lists each endpoint with its error.
-    #[error("cannot connect to {}", list_attempts(.0))]
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
-    #[error("the connection to {endpoint} failed: {what}{}", outcome_warning(*unknown))]
     Broken {
         endpoint: String,
         what: String,
@@ -98,13 +110,34 @@ pub enum ClientError {
         unknown: bool,
     },
     /// No response in time. A write may have taken effect, or may still do so.
-    // The text is etcdctl's.
-    #[error("context deadline exceeded")]
     DeadlineExceeded,
     /// The response is larger than the limit.
-    #[error("the response is larger than {bytes_max} bytes. Set a limit to request less data")]
     TooLarge { bytes_max: usize },
 }
+
+impl fmt::Display for ClientError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ClientError::Refused { message, .. } => f.write_str(message),
+            ClientError::Unreachable(attempts) => {
+                write!(f, "cannot connect to {}", list_attempts(attempts))
+            }
+            ClientError::Broken { endpoint, what, unknown } => write!(
+                f,
+                "the connection to {endpoint} failed: {what}{}",
+                outcome_warning(*unknown)
+            ),
+            // The text is etcdctl's.
+            ClientError::DeadlineExceeded => f.write_str("context deadline exceeded"),
+            ClientError::TooLarge { bytes_max } => write!(
+                f,
+                "the response is larger than {bytes_max} bytes. Set a limit to request less data"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for ClientError {}
 
 pub(super) type Result<T, E = ClientError> = std::result::Result<T, E>;
 

@@ -4,7 +4,7 @@
 //! UNAVAILABLE. The fields of `ClientError` are a stable API and hold only text, so the kind is
 //! derived from that text.
 
-use solder_base::types::{AuthError, Error};
+use solder_common::types::{AuthError, Error};
 
 /// Precedes the status in the message for a response that is not an API error. Existing programs
 /// match it.

@@ -6,15 +6,15 @@
 //! call that was rejected for lack of disk space. A write whose outcome is unknown is not repeated.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use solder_base::secret::Secret;
-use solder_base::signal;
+use solder_common::secret::Secret;
+use solder_common::signal;
 
 use super::connection::{Connection, JSON, Request};
 use super::error::Result;
@@ -25,7 +25,7 @@ use super::{ClientError, Endpoint, Keepalive, Stream};
 use crate::rpc::{self, Call, Kind, Message, Target, Value};
 
 /// The endpoints, timeouts and limits of a `Client`.
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone)]
 pub struct Options {
     /// Must not be empty.
     pub endpoints: Vec<Endpoint>,
@@ -35,10 +35,22 @@ pub struct Options {
     pub command_timeout: Duration,
     pub keepalive: Keepalive,
     /// An `Authorization` header that overrides the credentials of the endpoints.
-    #[debug("{:?}", authorization.as_ref().map(Secret::new))]
     pub authorization: Option<String>,
     /// The size limit for a response, or for one line of a stream.
     pub answer_bytes_max: usize,
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options")
+            .field("endpoints", &self.endpoints)
+            .field("dial_timeout", &self.dial_timeout)
+            .field("command_timeout", &self.command_timeout)
+            .field("keepalive", &self.keepalive)
+            .field("authorization", &self.authorization.as_ref().map(Secret::new))
+            .field("answer_bytes_max", &self.answer_bytes_max)
+            .finish()
+    }
 }
 
 impl Options {
@@ -75,8 +87,7 @@ const IDLE_CONNECTIONS_MAX: usize = 4;
 /// [`kv`](Client::kv), [`lease`](Client::lease), [`lock`](Client::lock),
 /// [`device`](Client::device) and [`services`](Client::services) cover what most programs need. The
 /// methods that take a request from [`rpc`] are etcd's API.
-#[derive(Clone, derive_more::Debug)]
-#[debug("Client({:?})", options.endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>())]
+#[derive(Clone)]
 pub struct Client {
     options: Arc<Options>,
     /// If true, calls fail immediately when there is no leader, instead of waiting for one.
@@ -84,6 +95,13 @@ pub struct Client {
     /// The timeout of a call grows with the bytes that it transfers.
     is_bulk: bool,
     state: Arc<Mutex<State>>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let endpoints: Vec<_> = self.options.endpoints.iter().map(Endpoint::to_string).collect();
+        write!(f, "Client({endpoints:?})")
+    }
 }
 
 /// What concurrent calls and clones share.

@@ -1,10 +1,11 @@
 //! The public form of `Follower`: one change at a time.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use futures_lite::stream::{self, Boxed, StreamExt as _};
-use solder_base::types::{AuthError, KeyRange};
+use solder_common::types::{AuthError, KeyRange};
 
 use super::error::Result;
 use super::{Client, ClientError, Entry, Error, ErrorKind, FollowStep, Follower};
@@ -29,8 +30,6 @@ pub enum Change {
 /// has discarded the changes in the meantime, it reports each key that differs or was deleted.
 /// After a restore from a backup, it reports all keys again. So a program that applies every
 /// [`Change`] always ends up with the cluster's values.
-#[derive(derive_more::Debug)]
-#[debug("Follow")]
 #[must_use = "nothing is read until `next` is called"]
 pub struct Follow {
     /// The stream keeps a request in progress when `next` is canceled. Otherwise a `select!` with a
@@ -39,6 +38,12 @@ pub struct Follow {
     /// The changes of the last step that were not returned yet.
     ready: VecDeque<Change>,
     failure: Option<ClientError>,
+}
+
+impl fmt::Debug for Follow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Follow")
+    }
 }
 
 impl Follow {

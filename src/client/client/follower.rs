@@ -15,7 +15,7 @@ use std::mem;
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::types::{Backoff, Bytes, KeyRange};
+use solder_common::types::{Backoff, Bytes, KeyRange};
 
 use super::error::Result;
 use super::{Client, ClientError, Seen, Watch, is_retryable};

@@ -1,11 +1,12 @@
 //! Parses the head of an HTTP response: its status line and headers. It works on byte slices and
 //! does no I/O.
 
+use std::fmt;
 use std::io::{self, ErrorKind};
 
 use httparse::{EMPTY_HEADER, Header, Response, Status};
-use solder_base::input::chunked::ChunkedDecoder;
-use solder_base::secret::SecretUrl;
+use solder_common::input::chunked::ChunkedDecoder;
+use solder_common::secret::SecretUrl;
 
 use super::TRACE_HEADER;
 use super::body::Framing;
@@ -32,19 +33,28 @@ pub(super) struct ResponseHead {
 }
 
 /// Why a response is not valid HTTP.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub(super) enum ProtocolError {
-    #[error("the server does not speak HTTP/1.1")]
     NotHttp,
-    #[error("the response has no status")]
     NoStatus,
-    #[error("the response headers are too long")]
     HeadTooLong,
-    #[error("the Content-Length is not a number")]
     BadLength,
-    #[error("an invalid chunk")]
     BadChunk,
 }
+
+impl fmt::Display for ProtocolError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ProtocolError::NotHttp => f.write_str("the server does not speak HTTP/1.1"),
+            ProtocolError::NoStatus => f.write_str("the response has no status"),
+            ProtocolError::HeadTooLong => f.write_str("the response headers are too long"),
+            ProtocolError::BadLength => f.write_str("the Content-Length is not a number"),
+            ProtocolError::BadChunk => f.write_str("an invalid chunk"),
+        }
+    }
+}
+
+impl std::error::Error for ProtocolError {}
 
 impl From<ProtocolError> for io::Error {
     fn from(error: ProtocolError) -> io::Error {

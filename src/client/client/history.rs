@@ -8,7 +8,9 @@
 //! reached the last revision that was seen, and the newest value that was seen is unchanged or
 //! compacted.
 
-use solder_base::types::Bytes;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use solder_common::types::Bytes;
 
 use super::error::Result;
 use super::{Client, ClientError};
@@ -82,7 +84,7 @@ impl Seen {
 struct Sample {
     key: Bytes,
     mod_revision: i64,
-    value_checksum: u32,
+    value_hash: u64,
 }
 
 impl Sample {
@@ -90,7 +92,7 @@ impl Sample {
         Sample {
             key: kv.key.clone(),
             mod_revision: kv.mod_revision,
-            value_checksum: crc32fast::hash(&kv.value),
+            value_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&kv.value),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Reads and writes keys without building requests.
 
-use solder_base::types::KeyRange;
+use solder_common::types::KeyRange;
 
 use super::error::Result;
 use super::{Client, ClientError, Entry, Error, Follow, Lease, Lock, RangeCursor, equal};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::types::Bytes;
+use solder_common::types::Bytes;
 
 use super::{Client, ClientError, Stream};
 use crate::rpc::{self, LeaderRequest, LeaderResponse, StreamCall};

@@ -3,13 +3,14 @@
 //! An outage does not end a lease, however long it lasts: a new leader gives every lease its full
 //! TTL again. So renewals continue until the cluster reports that the lease is gone.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use async_executor::Task;
 use async_io::Timer;
-use smol::Task;
-use smol::lock::OnceCell;
-use solder_base::input::ceil_seconds;
+use async_lock::OnceCell;
+use solder_common::input::ceil_seconds;
 
 use super::error::Result;
 use super::retry::RETRY_DELAY;
@@ -20,8 +21,6 @@ use crate::rpc::{Kind, LeaseGrantRequest, LeaseRevokeRequest};
 ///
 /// The lease is renewed in the background until it is dropped, which revokes it and deletes its
 /// keys. If the program exits or is cut off, the keys are deleted after the lease's TTL.
-#[derive(derive_more::Debug)]
-#[debug("Lease({id:x})")]
 #[must_use = "dropping a lease deletes its keys"]
 pub struct Lease {
     client: Client,
@@ -30,6 +29,12 @@ pub struct Lease {
     loss: Arc<OnceCell<Error>>,
     /// `None` once the lease was revoked.
     renewal: Option<Task<()>>,
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Lease({:x})", self.id)
+    }
 }
 
 impl Client {

@@ -4,15 +4,16 @@
 //! owns one end of a channel. When that end is dropped, the task releases the lock or leaves the
 //! queue.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use async_channel::{Receiver, Sender, bounded};
 use async_io::Timer;
+use async_lock::OnceCell;
 use futures_lite::future::or;
-use smol::channel::{Receiver, Sender, bounded};
-use smol::lock::OnceCell;
-use solder_base::signal::returning;
-use solder_base::types::Bytes;
+use solder_common::signal::returning;
+use solder_common::types::Bytes;
 
 use super::error::Result;
 use super::lease::ttl_seconds;
@@ -25,8 +26,6 @@ use crate::rpc::KeyValue;
 /// It is the same lock as that of `solder lock` and of etcd's clients. It is renewed in the
 /// background, and dropping it releases it. If the program exits first, or is cut off, the next
 /// client gets the lock after its TTL.
-#[derive(derive_more::Debug)]
-#[debug("Lock({})", key.escape_ascii())]
 #[must_use = "dropping a lock releases it"]
 pub struct Lock {
     key: Bytes,
@@ -34,6 +33,12 @@ pub struct Lock {
     status: Arc<Status>,
     /// Nothing is sent. The task waits for the channel to close.
     handle: Sender<()>,
+}
+
+impl fmt::Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Lock({})", self.key.escape_ascii())
+    }
 }
 
 /// What the task tells the handle.

@@ -44,6 +44,7 @@ mod response;
 mod retry;
 mod services;
 mod stream;
+mod tls_stream;
 mod trace;
 mod transport;
 mod turn;

@@ -1,11 +1,11 @@
 //! Sends a single HTTP request outside the v3 API, on a dedicated connection. Discovery services
 //! need this, because they use etcd's v2 protocol.
 
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
-use solder_base::secret::SecretUrl;
-use solder_base::signal::within;
+use solder_common::secret::SecretUrl;
+use solder_common::signal::within;
 
 use super::connection::{Connection, Request};
 use super::failover::reason;
@@ -41,12 +41,22 @@ pub struct PlainHead {
 }
 
 /// Why a `PlainRequest` got no complete response.
-#[derive(Debug, thiserror::Error)]
-#[error("{endpoint}: {cause}")]
+#[derive(Debug)]
 pub struct PlainError {
     endpoint: String,
-    #[source]
     cause: ExchangeError,
+}
+
+impl fmt::Display for PlainError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.endpoint, self.cause)
+    }
+}
+
+impl std::error::Error for PlainError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.cause)
+    }
 }
 
 impl PlainError {
@@ -63,14 +73,38 @@ impl PlainError {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 enum ExchangeError {
-    #[error("{}", reason(.0))]
-    Io(#[from] io::Error),
-    #[error("no response within {0:?}")]
+    Io(io::Error),
     Timeout(Duration),
-    #[error("the response is larger than {RESPONSE_BYTES_MAX} bytes")]
     TooLarge,
+}
+
+impl fmt::Display for ExchangeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ExchangeError::Io(error) => f.write_str(&reason(error)),
+            ExchangeError::Timeout(timeout) => write!(f, "no response within {timeout:?}"),
+            ExchangeError::TooLarge => {
+                write!(f, "the response is larger than {RESPONSE_BYTES_MAX} bytes")
+            }
+        }
+    }
+}
+
+impl std::error::Error for ExchangeError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            ExchangeError::Io(source) => Some(source),
+            _ => None,
+        }
+    }
+}
+
+impl From<io::Error> for ExchangeError {
+    fn from(error: io::Error) -> ExchangeError {
+        ExchangeError::Io(error)
+    }
 }
 
 /// Sends the request and reads the response. `timeout` includes connecting. An error is one line

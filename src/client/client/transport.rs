@@ -1,29 +1,33 @@
 //! The client's transport, with or without TLS, and its HTTPS settings.
 
-use std::io;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
+use std::{fmt, io};
 
 use futures_lite::{AsyncRead, AsyncWrite};
-use futures_rustls::TlsConnector;
-use futures_rustls::client::TlsStream;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, OtherError};
-use solder_base::secret::Secret;
-use solder_base::tls::{ClientCertificate, Trust, UnknownBoard};
+use solder_common::secret::Secret;
+use solder_common::tls::{ClientCertificate, Trust, UnknownBoard};
+
+use super::tls_stream::TlsStream;
 
 /// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
-#[derive(derive_more::Debug)]
-// The TLS configuration is long, and has the client's key.
-#[debug("Security")]
 pub struct Security {
     config: Arc<ClientConfig>,
     /// The value of the `Authorization` header.
     authorization: Option<Secret>,
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The TLS configuration is long, and has the client's key.
+        f.write_str("Security")
+    }
 }
 
 impl Security {
@@ -78,8 +82,8 @@ impl Transport {
         let host = host.split('%').next().unwrap_or_default();
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
 
-        let connector = TlsConnector::from(security.config.clone());
-        let stream = connector.connect(name, socket).await.map_err(explain_tls_error)?;
+        let handshake = TlsStream::connect(socket, security.config.clone(), name);
+        let stream = handshake.await.map_err(explain_tls_error)?;
         Ok(Transport::Tls(Box::new(stream)))
     }
 
@@ -87,9 +91,7 @@ impl Transport {
     pub(super) fn peer_certificates(&self) -> Vec<Vec<u8>> {
         let Transport::Tls(stream) = self else { return Vec::new() };
 
-        let (_socket, session) = stream.get_ref();
-        let chain = session.peer_certificates().unwrap_or_default();
-        chain.iter().map(|der| der.to_vec()).collect()
+        stream.peer_certificates().iter().map(|der| der.to_vec()).collect()
     }
 
     /// Returns true if no data is waiting and the server has not closed the connection. With TLS, a

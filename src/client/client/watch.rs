@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_base::types::Bytes;
+use solder_common::types::Bytes;
 
 use super::watch_position::ResumePosition;
 use super::{Client, ClientError, Endpoint, ErrorKind, Seen, Stream, within};

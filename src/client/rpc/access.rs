@@ -9,7 +9,7 @@
 //!   retry, and a `Write` is not.
 //! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs.
 
-use solder_base::types::Bytes;
+use solder_common::types::Bytes;
 
 use super::ResponseHeader;
 

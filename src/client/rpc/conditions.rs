@@ -7,7 +7,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{NodeId, notes};
+use solder_common::types::{NodeId, notes};
 
 use super::ResponseHeader;
 

@@ -114,13 +114,13 @@ macro_rules! proto_name {
 /// and the URLs of invitations and access tokens. They are `String`s because that API is stable.
 macro_rules! debug_value {
     (password, $value:expr) => {
-        &solder_base::secret::Secret::new(&$value)
+        &solder_common::secret::Secret::new(&$value)
     };
     (token, $value:expr) => {
-        &solder_base::secret::Secret::new(&$value)
+        &solder_common::secret::Secret::new(&$value)
     };
     (url, $value:expr) => {
-        &solder_base::secret::SecretUrl::from($value.as_str())
+        &solder_common::secret::SecretUrl::from($value.as_str())
     };
     (near_url, $value:expr) => {
         debug_value!(url, $value)

@@ -4,7 +4,7 @@
 //! This file finds the documents and words the errors. `visitor` reads the fields.
 
 use std::marker::PhantomData;
-use std::mem;
+use std::{fmt, mem};
 
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
@@ -16,9 +16,16 @@ use super::{Message, Value};
 const QUOTED_CHARS_MAX: usize = 40;
 
 /// Why a document is not a message. The text is close to protobuf-go's.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError(String);
+
+impl fmt::Display for ParseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ParseError {}
 
 impl ParseError {
     fn from_json(error: &serde_json::Error) -> ParseError {

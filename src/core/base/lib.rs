@@ -1,5 +1,5 @@
-//! Types and helpers that every other Solder crate uses. This crate is internal, and its API may
-//! change at any time.
+//! Types and helpers that every crate of the server uses, including those of `solder-common`. This
+//! crate is internal, and its API may change at any time.
 
 pub mod blocking;
 pub mod budget;
@@ -9,9 +9,9 @@ pub mod key_limits;
 pub mod logging;
 pub mod order;
 pub mod pieces;
-pub mod secret;
-pub mod signal;
 pub mod system;
 pub mod time_slice;
 pub mod tls;
 pub mod types;
+
+pub use solder_common::{secret, signal};

@@ -8,12 +8,13 @@
 //! without contact, the follower closes the watch and starts again from the current state. It
 //! therefore never replays the presses of a long outage.
 
+use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::stream::{self, Boxed, StreamExt as _};
-use solder_base::signal::within;
+use solder_common::signal::within;
 
 use super::report::Report;
 use super::{Device, DeviceHealth, DeviceState};
@@ -39,13 +40,17 @@ pub enum DeviceEvent {
 }
 
 /// The events of one device. [`Device::follow`] creates it.
-#[derive(derive_more::Debug)]
-#[debug("DeviceEvents")]
 #[must_use = "call `next` to receive events"]
 pub struct DeviceEvents {
     /// The stream keeps a request in progress when `next` is canceled. The mutex only makes this
     /// type `Sync`.
     events: Mutex<Boxed<Result<DeviceEvent, Error>>>,
+}
+
+impl fmt::Debug for DeviceEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DeviceEvents")
+    }
 }
 
 impl Device {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use solder_base::input::{self, percent_encode};
+use solder_common::input::{self, percent_encode};
 
 pub use self::follow::{DeviceEvent, DeviceEvents};
 pub use self::state::{DeviceHealth, DeviceKind, DeviceState, DeviceValue};

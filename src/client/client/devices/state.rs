@@ -53,20 +53,28 @@ pub enum DeviceHealth {
 }
 
 /// The level of an input or output, or the reading of a sensor.
-#[derive(Clone, Copy, Debug, PartialEq, derive_more::Display)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum DeviceValue {
     /// Off, or released.
-    #[display("off")]
     Off,
     /// Fully on, or pressed.
-    #[display("on")]
     On,
     /// A level between off and on.
-    #[display("{_0}%")]
     Percent(f64),
     /// A reading, a count or a set point.
     Number(f64),
+}
+
+impl fmt::Display for DeviceValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DeviceValue::Off => f.write_str("off"),
+            DeviceValue::On => f.write_str("on"),
+            DeviceValue::Percent(percent) => write!(f, "{percent}%"),
+            DeviceValue::Number(number) => fmt::Display::fmt(number, f),
+        }
+    }
 }
 
 impl DeviceState {

@@ -6,9 +6,9 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use solder_base::input::percent_encode;
-use solder_base::signal::within;
-use solder_base::system::is_own_address;
+use solder_common::input::percent_encode;
+use solder_common::signal::within;
+use solder_common::system::is_own_address;
 
 use super::KEY_PREFIX;
 use crate::client::{

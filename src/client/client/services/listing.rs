@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::Deserialize;
-use solder_base::types::KeyRange;
+use solder_common::types::KeyRange;
 
 use super::{KEY_PREFIX, Services, normalize_name};
 use crate::client::{ClientError, Error, ErrorKind};

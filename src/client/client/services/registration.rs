@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
+use async_channel::{Receiver, Sender};
+use async_executor::Task;
 use async_io::Timer;
-use smol::Task;
-use smol::channel::{self, Receiver, Sender};
-use solder_base::signal::within;
+use solder_common::signal::within;
 
 use super::{BoardError, Service, ServiceBoard, Services, TemporaryInstance};
 use crate::client::{Client, ClientError, Endpoint, Error, background};
@@ -74,7 +74,7 @@ impl Services {
             return Err(error);
         }
 
-        let (stop, stopped) = channel::bounded(1);
+        let (stop, stopped) = async_channel::bounded(1);
         Ok(Registration { stop, task: Some(background::spawn(keeper.run(stopped))) })
     }
 }

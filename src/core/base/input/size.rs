@@ -1,7 +1,6 @@
 //! Parses and formats sizes in bytes.
 
-use super::duration::scale_decimal;
-use super::unquote;
+use super::{scale_decimal, unquote};
 
 /// Each unit is 1024 times the one before, in any spelling, as in systemd.
 const UNITS: [&[&str]; 5] = [

@@ -8,6 +8,8 @@ mod priority;
 mod sockets;
 mod storage;
 
+pub use solder_common::system::is_own_address;
+
 pub use self::files::{
     create_private, create_temporary, if_exists, rename_durably, restrict_to_owner,
     runtime_directory, sync_directory, with_suffix, write_atomic,
@@ -17,8 +19,7 @@ pub use self::owner::{
 };
 pub use self::priority::lower_priority;
 pub use self::sockets::{
-    ListenAddress, PortReservation, explain_bind_error, host_name, is_own_address, listen,
-    listen_freebind,
+    ListenAddress, PortReservation, explain_bind_error, host_name, listen, listen_freebind,
 };
 pub use self::storage::{
     UnsuitableFs, VolatileStorage, detect_unsuitable, detect_volatile, disable_copy_on_write,

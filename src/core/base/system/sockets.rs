@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
@@ -119,12 +119,6 @@ fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
     Ok(TcpListener::from(socket))
 }
 
-/// Returns whether this board has the address now. Only its own addresses can be bound. (Link-local
-/// addresses are not found, because they need their link as well.)
-pub fn is_own_address(address: IpAddr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
-}
-
 /// This board's current host name.
 pub fn host_name() -> String {
     uname().nodename().to_string_lossy().into_owned()
@@ -153,6 +147,7 @@ mod tests {
     use std::net::TcpStream;
 
     use super::*;
+    use crate::system::is_own_address;
 
     fn require_ipv6() {
         TcpListener::bind((Ipv6Addr::LOCALHOST, 0))

@@ -20,9 +20,7 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::clock::verification_time;
-use super::x509::{Role, check_usable};
-use super::{CertificateFilter, roots};
+use super::{CertificateFilter, ChainFilter as _, Role, check_usable, roots, verification_time};
 
 /// Checks the certificates of clients.
 #[derive(Debug)]

@@ -24,7 +24,7 @@ use rustls::{CertificateError, Error};
 
 use super::files::read_revoked_serials;
 use super::x509::{SerialNumber, serial_number};
-use super::{FIXED_CLOCK, Reloadable, Subject, TlsFileError};
+use super::{ChainFilter, FIXED_CLOCK, Reloadable, Subject, TlsFileError};
 use crate::blocking::unblock;
 
 /// How long a revoked certificate can keep a connection. A check usually costs one `stat`.
@@ -95,24 +95,6 @@ impl CertificateFilter {
         unblock(move || list.lock().unwrap_or_else(PoisonError::into_inner).current()).await
     }
 
-    /// Fails with `Revoked`, or with `ApplicationVerificationFailure` if no name is allowed.
-    pub(super) fn check(
-        &self,
-        leaf: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-    ) -> Result<(), Error> {
-        if let Some(list) = &self.revoked {
-            let revoked = list.lock().unwrap_or_else(PoisonError::into_inner).current();
-            revoked.check(chain)?;
-            revoked.check(slice::from_ref(leaf))?;
-        }
-
-        if !self.has_allowed_name(leaf) {
-            return Err(CertificateError::ApplicationVerificationFailure.into());
-        }
-        Ok(())
-    }
-
     fn has_allowed_name(&self, leaf: &CertificateDer<'_>) -> bool {
         match &self.allowed_names {
             AllowedNames::Any => true,
@@ -124,6 +106,22 @@ impl CertificateFilter {
                 hosts.iter().any(|host| verify_server_name(&parsed, host).is_ok())
             }
         }
+    }
+}
+
+impl ChainFilter for CertificateFilter {
+    /// Fails with `Revoked`, or with `ApplicationVerificationFailure` if no name is allowed.
+    fn check(&self, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+        if let Some(list) = &self.revoked {
+            let revoked = list.lock().unwrap_or_else(PoisonError::into_inner).current();
+            revoked.check(chain)?;
+            revoked.check(slice::from_ref(leaf))?;
+        }
+
+        if !self.has_allowed_name(leaf) {
+            return Err(CertificateError::ApplicationVerificationFailure.into());
+        }
+        Ok(())
     }
 }
 

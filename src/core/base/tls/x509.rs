@@ -1,16 +1,14 @@
-//! Reads the fields of certificates and keys that rustls does not expose.
+//! Reads the fields of certificates and keys that rustls does not expose, and that only servers
+//! need. `solder_common::tls` reads the validity and the purposes.
 //!
 //! Parsing verifies nothing. Callers must verify the certificate separately.
 
-use rustls::CertificateError;
-use rustls::pki_types::UnixTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::revocation_list::CertificateRevocationList;
-use x509_parser::time::ASN1Time;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::sha256;
@@ -18,29 +16,6 @@ use super::sha256;
 fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     let (_rest, certificate) = X509Certificate::from_der(der).ok()?;
     Some(certificate)
-}
-
-/// A certificate's validity period, in seconds since 1970. Earlier times count as 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Validity {
-    pub not_before_s: u64,
-    pub not_after_s: u64,
-}
-
-impl Validity {
-    /// Returns `None` if the bytes are not an RFC 5280 certificate.
-    pub fn parse(der: &[u8]) -> Option<Validity> {
-        let certificate = parse_certificate(der)?;
-        let validity = certificate.validity();
-        Some(Validity {
-            not_before_s: unix_seconds(validity.not_before),
-            not_after_s: unix_seconds(validity.not_after),
-        })
-    }
-}
-
-fn unix_seconds(time: ASN1Time) -> u64 {
-    u64::try_from(time.timestamp()).unwrap_or(0)
 }
 
 /// The subject of a certificate. The caller must have verified the certificate.
@@ -92,28 +67,6 @@ pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
         }
     }
     None
-}
-
-/// The side of a connection that presents a certificate.
-#[derive(Clone, Copy)]
-pub(super) enum Role {
-    Client,
-    Server,
-}
-
-/// Checks the expiry and the purpose of a certificate that is trusted without a CA's signature.
-pub(super) fn check_usable(der: &[u8], role: Role, now: UnixTime) -> Result<(), CertificateError> {
-    let certificate = parse_certificate(der).ok_or(CertificateError::BadEncoding)?;
-    if unix_seconds(certificate.validity().not_after) < now.as_secs() {
-        return Err(CertificateError::Expired);
-    }
-
-    let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
-    let suits_role = usage.is_none_or(|usage| match role {
-        Role::Client => usage.value.any || usage.value.client_auth,
-        Role::Server => usage.value.any || usage.value.server_auth,
-    });
-    if suits_role { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
 }
 
 /// Returns false if the certificate is known not to be a CA's. X.509 v1 and some home-made CAs have
@@ -177,94 +130,6 @@ pub(super) fn public_key(der: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    const SEQUENCE: u8 = 0x30;
-
-    /// Returns a certificate in which the bytes `old` are overwritten with `new`. It is valid from
-    /// 2001 to 2060, and its serial number has 32 bytes of 0x11.
-    fn patched_certificate(old: &[u8], new: &[u8]) -> Vec<u8> {
-        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
-        params.not_before = rcgen::date_time_ymd(2001, 1, 1);
-        params.not_after = rcgen::date_time_ymd(2060, 1, 1);
-        params.serial_number = Some(vec![0x11; 32].into());
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let mut der = params.self_signed(&key).expect("a certificate").der().to_vec();
-
-        let start = der.windows(old.len()).position(|bytes| bytes == old).expect("the old bytes");
-        der[start..start + old.len()].copy_from_slice(new);
-        der
-    }
-
-    #[test]
-    fn accepts_long_negative_and_padded_serial_numbers() {
-        for serial in [[0x11; 32], [0x99; 32], [0; 32]] {
-            let der = patched_certificate(&[0x11; 32], &serial);
-            assert!(Validity::parse(&der).is_some(), "{serial:?}");
-            assert!(Subject::parse(&der).is_some(), "{serial:?}");
-        }
-    }
-
-    #[test]
-    fn reads_dates_with_two_digit_years() {
-        for (text, seconds) in [
-            ("700101000000Z", Some(0)),
-            ("500101000000Z", Some(0)),
-            ("000229000000Z", Some(951_782_400)),
-            ("491231235959Z", Some(2_524_607_999)),
-            ("241301000000Z", None),
-            ("240132000000Z", None),
-            ("240101240000Z", None),
-            ("24010100000xZ", None),
-        ] {
-            let der = patched_certificate(b"010101000000Z", text.as_bytes());
-            let not_before_s = Validity::parse(&der).map(|validity| validity.not_before_s);
-            assert_eq!(not_before_s, seconds, "{text}");
-        }
-    }
-
-    #[test]
-    fn reads_dates_with_four_digit_years() {
-        for (text, seconds) in [
-            ("00010101000000Z", 0),
-            ("20241231235959Z", 1_735_689_599),
-            ("21000301000000Z", 4_107_542_400),
-            ("99991231235959Z", 253_402_300_799),
-        ] {
-            let der = patched_certificate(b"20600101000000Z", text.as_bytes());
-            let validity = Validity::parse(&der).expect(text);
-            assert_eq!(validity.not_after_s, seconds, "{text}");
-        }
-    }
-
-    #[test]
-    fn loads_der_files_with_impossible_dates() {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        for date in [b"20600230000000Z", b"99991231235960Z"] {
-            let der = patched_certificate(b"20600101000000Z", date);
-            std::fs::write(&file, &der).expect("free space");
-
-            let chain = crate::tls::read_certificates(file.path()).expect("a certificate");
-            assert_eq!(chain, [der.into()]);
-        }
-    }
-
-    #[test]
-    fn reads_the_validity_of_complete_certificates_only() {
-        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
-        params.not_before = rcgen::date_time_ymd(2024, 2, 29);
-        params.not_after = rcgen::date_time_ymd(2060, 1, 1);
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let der = params.self_signed(&key).expect("a certificate").der().to_vec();
-
-        let validity = Validity { not_before_s: 1_709_164_800, not_after_s: 2_840_140_800 };
-        assert_eq!(Validity::parse(&der), Some(validity));
-
-        for length in 0..der.len() {
-            assert_eq!(Validity::parse(&der[..length]), None, "{length} bytes");
-        }
-        assert_eq!(Validity::parse(&[SEQUENCE, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
-        assert_eq!(Validity::parse(&[SEQUENCE, 0x80]), None);
-    }
-
     #[test]
     fn reads_the_common_name_and_the_public_key() {
         let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
@@ -284,6 +149,20 @@ mod tests {
 
         assert_eq!(Subject::parse(b"x"), None);
         assert_eq!(public_key(b""), None);
+    }
+
+    #[test]
+    fn accepts_long_negative_and_padded_serial_numbers() {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.serial_number = Some(vec![0x11; 32].into());
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let mut der = params.self_signed(&key).expect("a certificate").der().to_vec();
+        let start = der.windows(32).position(|bytes| bytes == [0x11; 32]).expect("the serial");
+
+        for byte in [0x11, 0x99, 0] {
+            der[start..start + 32].fill(byte);
+            assert!(Subject::parse(&der).is_some(), "{byte}");
+        }
     }
 
     #[test]

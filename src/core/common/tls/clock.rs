@@ -18,6 +18,7 @@
 //! Existing connections continue, and new connections are rejected with an error that shows both
 //! times.
 
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -30,9 +31,14 @@ use super::Validity;
 const RELEASE_DATE: Duration = Duration::from_secs(1_793_491_200);
 
 /// The time source for certificate checks: the system clock, or a fake clock in tests.
-#[derive(Clone, Copy, derive_more::Debug)]
-#[debug("Clock({:?})", self.wall())]
+#[derive(Clone, Copy)]
 pub struct Clock(pub fn() -> SystemTime);
+
+impl fmt::Debug for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Clock({:?})", self.wall())
+    }
+}
 
 /// A fixed clock for certificates that never expire.
 pub const FIXED_CLOCK: Clock = Clock(|| SystemTime::UNIX_EPOCH);
@@ -61,7 +67,7 @@ impl TimeProvider for Clock {
 
 /// Returns the time at which to verify a chain: `now`, or the latest notBefore in the chain if
 /// that is later.
-pub(super) fn verification_time(
+pub fn verification_time(
     now: UnixTime,
     leaf: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],

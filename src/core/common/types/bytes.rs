@@ -1,6 +1,7 @@
 //! A reference-counted byte string that is cheap to clone.
 
 use std::borrow::Borrow;
+use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,9 +13,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// allocation.
 ///
 /// `Debug` formats the bytes as an escaped string: `"key"`, `"\xff\x00"`.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, derive_more::Debug)]
-#[debug("\"{}\"", self.escape_ascii())]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(Option<Arc<[u8]>>);
+
+impl fmt::Debug for Bytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.escape_ascii())
+    }
+}
 
 impl Bytes {
     pub fn new() -> Bytes {

@@ -1,22 +1,52 @@
 //! Reads text files as editors on any system save them: in UTF-8 or UTF-16, with or without a
 //! byte-order mark, with any line endings, and with or without a final newline.
 
+use std::fmt;
 use std::io::{self, BufRead, Read as _};
 
 const LF: u16 = b'\n' as u16;
 const CR: u16 = b'\r' as u16;
 
 /// Why input could not be read as text. The first line has number 1.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum TextError {
-    #[error("cannot read the input: {0}")]
-    Io(#[from] io::Error),
-    #[error("line {line}: the text ends in the middle of a character")]
+    Io(io::Error),
     Truncated { line: usize },
-    #[error("line {line}: invalid UTF-8 after {valid_prefix:?}. Save the file as UTF-8")]
     InvalidUtf8 { line: usize, valid_prefix: String },
-    #[error("line {line}: invalid UTF-16. Save the file as UTF-8")]
     InvalidUtf16 { line: usize },
+}
+
+impl fmt::Display for TextError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TextError::Io(error) => write!(f, "cannot read the input: {error}"),
+            TextError::Truncated { line } => {
+                write!(f, "line {line}: the text ends in the middle of a character")
+            }
+            TextError::InvalidUtf8 { line, valid_prefix } => write!(
+                f,
+                "line {line}: invalid UTF-8 after {valid_prefix:?}. Save the file as UTF-8"
+            ),
+            TextError::InvalidUtf16 { line } => {
+                write!(f, "line {line}: invalid UTF-16. Save the file as UTF-8")
+            }
+        }
+    }
+}
+
+impl std::error::Error for TextError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            TextError::Io(source) => Some(source),
+            _ => None,
+        }
+    }
+}
+
+impl From<io::Error> for TextError {
+    fn from(error: io::Error) -> TextError {
+        TextError::Io(error)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -91,7 +91,7 @@ impl KeyRange {
     }
 
     /// Returns whether the range has an explicit end, and that end is not greater than `limit`.
-    pub(super) fn ends_by(&self, limit: &[u8]) -> bool {
+    pub fn ends_by(&self, limit: &[u8]) -> bool {
         matches!(self.end(), RangeEnd::Before(end) if end <= limit)
     }
 

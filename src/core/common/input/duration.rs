@@ -1,6 +1,7 @@
 //! Parses and formats durations such as `10`, `500ms`, `1m30s`, `10 min` and `1 day`. Go's syntax
 //! is a subset.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::unquote;
@@ -41,19 +42,32 @@ const FRACTION_DIGITS_MAX: usize = 15;
 const HINT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
 
 /// Why a text is not a valid duration. Each variant holds the text.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationError {
-    #[error("{0:?} is not a duration: {HINT}")]
     Malformed(String),
-    #[error("{0:?} has an ambiguous comma: {HINT}")]
     AmbiguousComma(String),
-    #[error("{0:?} is negative: {HINT}")]
     Negative(String),
-    #[error("{0:?} has a number without a unit: {HINT}")]
     MissingUnit(String),
-    #[error("{0:?} is more than 292 years: {HINT}")]
     TooLong(String),
 }
+
+impl fmt::Display for DurationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DurationError::Malformed(text) => write!(f, "{text:?} is not a duration: {HINT}"),
+            DurationError::AmbiguousComma(text) => {
+                write!(f, "{text:?} has an ambiguous comma: {HINT}")
+            }
+            DurationError::Negative(text) => write!(f, "{text:?} is negative: {HINT}"),
+            DurationError::MissingUnit(text) => {
+                write!(f, "{text:?} has a number without a unit: {HINT}")
+            }
+            DurationError::TooLong(text) => write!(f, "{text:?} is more than 292 years: {HINT}"),
+        }
+    }
+}
+
+impl std::error::Error for DurationError {}
 
 /// Parses a duration. `unit` applies to a number without a unit. As in Go, the longest duration is
 /// 292 years.
@@ -109,7 +123,7 @@ fn split_at_first(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
 }
 
 /// `number` times `scale`, rounded down; `number` may have a fraction. `None`: it is not a number.
-pub(super) fn scale_decimal(number: &str, scale: u128) -> Option<u128> {
+pub fn scale_decimal(number: &str, scale: u128) -> Option<u128> {
     let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_digits = integer.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
     let is_empty = integer.is_empty() && fraction.is_empty();

@@ -6,11 +6,11 @@
 //! Code that sends or saves the secret calls `expose`. Neither type implements `Serialize`, so a
 //! secret cannot reach a JSON response by accident.
 //!
-//! `logging::hide_secrets` is the last defence, for text of unknown origin. It has to guess where a
+//! [`hide_secrets`] is the last defence, for text of unknown origin. It has to guess where a
 //! URL ends, so use the types wherever the value is known.
 
 mod random;
-pub(crate) mod text;
+mod text;
 mod url;
 
 use std::fmt;
@@ -19,6 +19,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize, Serializer};
 
 pub use self::random::random_secret;
+pub use self::text::hide_secrets;
 pub use self::url::SecretUrl;
 use crate::types::hex;
 

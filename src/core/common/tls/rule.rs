@@ -8,6 +8,7 @@
 //! of the cluster's CA certificate. It finds the certificate with that hash in the chain, and
 //! checks that this CA has signed the leaf.
 
+use std::fmt;
 use std::sync::Arc;
 
 use ::ring::digest::{SHA256, digest};
@@ -110,9 +111,16 @@ fn verify_known_key(key_hashes: &[[u8; 32]], server: &Presented<'_>) -> Result<(
 }
 
 /// The error for a server whose public key has none of the trusted hashes.
-#[derive(Debug, thiserror::Error)]
-#[error("the server's key matches no board that this login knows")]
+#[derive(Debug)]
 pub struct UnknownBoard;
+
+impl fmt::Display for UnknownBoard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the server's key matches no board that this login knows")
+    }
+}
+
+impl std::error::Error for UnknownBoard {}
 
 /// A set of trusted CAs.
 #[derive(Debug)]

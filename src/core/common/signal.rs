@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use async_channel::{Receiver, Sender, bounded};
+use async_executor::LocalExecutor;
 use async_io::Timer;
 use futures_lite::future::{or, yield_now};
 use futures_lite::{StreamExt as _, stream};
-use smol::LocalExecutor;
-use smol::channel::{Receiver, Sender, bounded};
 
 /// A boxed future. Unlike an `async fn`, its code is not compiled again into the calling crate.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

@@ -6,6 +6,7 @@
 //! 2. Whether the server has signed the handshake with that certificate's key. This is the standard
 //!    check, whatever the rule is.
 
+use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -19,7 +20,12 @@ use rustls::{
 
 use super::rule::{CaSet, Presented, TrustRule};
 use super::x509::{Role, check_usable};
-use super::{CertificateFilter, ClientCertificate, Clock, Versions};
+use super::{ClientCertificate, Clock, Versions};
+
+/// Rejects some of the certificates that are otherwise trusted, such as revoked ones.
+pub trait ChainFilter: fmt::Debug + Send + Sync {
+    fn check(&self, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), Error>;
+}
 
 /// Checks the certificates of servers.
 #[derive(Debug)]
@@ -28,7 +34,7 @@ pub struct ServerVerifier {
     /// `None`: only the certificates in `listed` are trusted.
     rule: Option<TrustRule>,
     listed: Vec<CertificateDer<'static>>,
-    filter: CertificateFilter,
+    filter: Option<Box<dyn ChainFilter>>,
 }
 
 impl ServerVerifier {
@@ -49,7 +55,7 @@ impl ServerVerifier {
             provider: Arc::new(ring::default_provider()),
             rule: None,
             listed: Vec::new(),
-            filter: CertificateFilter::default(),
+            filter: None,
         }
     }
 
@@ -58,8 +64,8 @@ impl ServerVerifier {
         ServerVerifier { listed, ..self }
     }
 
-    pub fn with_filter(self, filter: CertificateFilter) -> ServerVerifier {
-        ServerVerifier { filter, ..self }
+    pub fn with_filter(self, filter: impl ChainFilter + 'static) -> ServerVerifier {
+        ServerVerifier { filter: Some(Box::new(filter)), ..self }
     }
 
     /// Builds the client configuration. Resumption is disabled, because a resumed session skips
@@ -101,7 +107,9 @@ impl ServerCertVerifier for ServerVerifier {
             rule.verify(&Presented { leaf, chain, ocsp, now }, name)?;
         }
 
-        self.filter.check(leaf, chain)?;
+        if let Some(filter) = &self.filter {
+            filter.check(leaf, chain)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

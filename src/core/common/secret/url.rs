@@ -7,11 +7,11 @@
 
 use std::fmt;
 
-use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serializer};
 
 use super::HIDDEN;
 use super::text::hide_token_secrets;
+use crate::input::percent::decode_leniently;
 
 /// The `://` of a URL that has been percent-encoded as a whole.
 pub(super) const ENCODED_SEPARATOR: &str = "%3a%2f%2f";
@@ -76,7 +76,7 @@ pub(super) fn hide_url_secrets(url: &str) -> String {
         return hide_parts(url);
     }
 
-    let decoded = percent_decode_str(url).decode_utf8_lossy();
+    let decoded = String::from_utf8_lossy(&decode_leniently(url)).into_owned();
     let shown = hide_parts(&decoded);
     if shown == decoded { url.to_owned() } else { shown }
 }

@@ -1,13 +1,9 @@
 //! Percent-encodes and decodes URL paths and query strings.
 
-use std::borrow::Cow;
+use crate::types::from_hex;
 
-use percent_encoding::{
-    AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode_byte, utf8_percent_encode,
-};
-
-/// Everything except the unreserved characters of RFC 3986.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The unreserved characters of RFC 3986, besides letters and digits.
+const UNRESERVED: &[u8] = b"-._~";
 
 /// The text has an invalid escape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,26 +12,44 @@ pub struct BadEscape;
 /// Percent-encodes every byte except the unreserved characters of RFC 3986 and the ASCII characters
 /// in `kept`.
 pub fn percent_encode(text: &str, kept: &[u8]) -> String {
-    let mut encoded = utf8_percent_encode(text, ESCAPED).to_string();
-
-    // The encoder accepts only static sets, so the kept characters are restored afterwards.
-    for &byte in kept {
-        encoded = encoded.replace(percent_encode_byte(byte), &char::from(byte).to_string());
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || UNRESERVED.contains(&byte) || kept.contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            encoded.push_str(&format!("%{byte:02X}"));
+        }
     }
     encoded
 }
 
 /// Decodes `%41` and nothing else: a path has no other escapes, and `.` and `..` stay as they are.
 pub fn decode_path(path: &str) -> Result<Vec<u8>, BadEscape> {
-    // `percent_decode_str` would copy an invalid escape unchanged.
-    for after_percent in path.split('%').skip(1) {
-        match after_percent.as_bytes() {
-            [high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {}
-            _ => return Err(BadEscape),
-        }
+    if path.split('%').skip(1).any(|after_percent| escaped_byte(after_percent).is_none()) {
+        return Err(BadEscape);
+    }
+    Ok(decode_leniently(path))
+}
+
+/// Like `decode_path`, but copies an invalid escape unchanged.
+pub(crate) fn decode_leniently(text: &str) -> Vec<u8> {
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let Some((plain, after_percent)) = rest.split_once('%') {
+        decoded.extend_from_slice(plain.as_bytes());
+
+        let byte = escaped_byte(after_percent);
+        decoded.push(byte.unwrap_or(b'%'));
+        rest = if byte.is_some() { &after_percent[2..] } else { after_percent };
     }
 
-    Ok(Cow::from(percent_decode_str(path)).into_owned())
+    decoded.extend_from_slice(rest.as_bytes());
+    decoded
+}
+
+fn escaped_byte(after_percent: &str) -> Option<u8> {
+    let [byte] = from_hex(after_percent.get(..2)?)?;
+    Some(byte)
 }
 
 /// Decodes a query string into its `key[=value]` pairs, in order.
@@ -78,6 +92,11 @@ mod tests {
         for (path, expected) in table {
             assert_eq!(decode_path(path).as_deref(), expected.as_deref(), "{path}");
         }
+    }
+
+    #[test]
+    fn lenient_decoding_copies_invalid_escapes() {
+        assert_eq!(decode_leniently("%%41%4%zz%\u{fc}%"), "%A%4%zz%\u{fc}%".as_bytes());
     }
 
     #[test]
