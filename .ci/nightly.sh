@@ -161,6 +161,7 @@ part_clients() {
     step tests/system/clients.sh "$release_binary"
     step tests/clients/examples/run.sh "$release_binary"
     step tests/clients/consul/run.sh "$release_binary"
+    step tests/clients/openapi/run.sh "$release_binary"
     step tests/clients/tokio/run.sh "$release_binary"
 }
 

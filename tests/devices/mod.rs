@@ -40,3 +40,4 @@ mod status;
 mod timers;
 mod views;
 mod voltage;
+mod watch;

@@ -60,6 +60,7 @@ fn waiting_and_silent_clients_do_not_lock_out_short_requests() {
         EVENT_STREAM,
         &get("/v1/health/service/web?index=999999&wait=2m"),
         &get("/self?wait"),
+        &get("/devices?watch"),
         &get("/page/events"),
         &post("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#),
         &post("/v3/lock/lock", r#"{"name":"YQ=="}"#),

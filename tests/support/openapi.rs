@@ -5,9 +5,8 @@
 //! described. The description itself allows them, so that generated clients keep working when a
 //! later version adds a field.
 //!
-//! The description uses three extensions. `x-optional-body` marks a response that may be empty,
-//! `x-multi-segment` marks a path parameter that may contain slashes, and `x-stream: lines` marks a
-//! body with one JSON document in each line.
+//! The description has two extensions for it. `x-multi-segment` marks a path parameter that may
+//! contain slashes, and `x-stream: lines` marks a body with one JSON document in each line.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex};
@@ -72,7 +71,13 @@ impl Operation {
             return None;
         }
         let description = path_item.get(method.to_ascii_lowercase())?;
-        Some(Operation { description, is_head: method == "HEAD" })
+
+        // HEAD has the statuses and headers of GET.
+        let is_head = method == "HEAD";
+        Some(Operation {
+            description: if is_head { &path_item["get"] } else { description },
+            is_head,
+        })
     }
 
     /// Checks the status and headers. Returns `None` if there is no body to check.
@@ -116,7 +121,7 @@ impl Operation {
 
 /// Returns whether the body is empty, and the description of the response allows that.
 fn is_allowed_empty_body(response: &Value, headers: &[(String, String)]) -> bool {
-    let may_be_empty = response.get("content").is_none() || response["x-optional-body"] == true;
+    let may_be_empty = response.get("content").is_none();
     let is_empty = find_header(headers, "content-length").is_none_or(|length| length == "0");
     may_be_empty && is_empty
 }

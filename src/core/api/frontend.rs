@@ -8,7 +8,7 @@ use std::rc::Rc;
 use smol::LocalExecutor;
 use solder_http::{Closed, Exchange, Handler, HttpServer, Options, RequestClass};
 
-use super::codec::text;
+use super::codec::{ApiError, Code, text};
 use super::routes::{self, Route};
 use super::{Api, WaitingHandler};
 
@@ -50,6 +50,20 @@ impl Handler for Frontend {
             Frontend::Clients(api) | Frontend::Metrics(api) => api.classify(exchange),
             Frontend::Waiting(_) => RequestClass::Status,
         }
+    }
+
+    fn json_rejection(
+        &self,
+        exchange: &Exchange<'_>,
+        status: u16,
+        reason: &str,
+    ) -> Option<Vec<u8>> {
+        let route = match self {
+            Frontend::Clients(api) | Frontend::Metrics(api) => api.route(exchange),
+            Frontend::Waiting(_) => routes::find(exchange.path()),
+        };
+        let code = Code::ALL.into_iter().find(|code| code.status() == status)?;
+        route.has_json_errors().then(|| ApiError::new(code, reason.to_owned()).body())
     }
 
     fn host_names(&self) -> Vec<String> {

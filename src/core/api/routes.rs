@@ -42,11 +42,19 @@ pub struct ExtensionRoute {
     pub token: Option<Vec<u8>>,
     /// The path may contain `//` or `..`, which would otherwise cause a redirect.
     pub is_verbatim: bool,
+    /// Errors have the format of etcd's calls, also those that precede the handler.
+    pub has_json_errors: bool,
 }
 
 impl ExtensionRoute {
     pub fn new(credentials: Credentials, class: RequestClass) -> ExtensionRoute {
-        ExtensionRoute { credentials, class, token: None, is_verbatim: false }
+        ExtensionRoute {
+            credentials,
+            class,
+            token: None,
+            is_verbatim: false,
+            has_json_errors: false,
+        }
     }
 }
 
@@ -76,6 +84,15 @@ impl Route {
             Route::Overview(_) => Credentials::Cookie,
             Route::Extension(_, route) => route.credentials,
             _ => Credentials::Optional,
+        }
+    }
+
+    /// A generated client cannot parse a line of text where it expects JSON.
+    pub(super) fn has_json_errors(&self) -> bool {
+        match self {
+            Route::Call(_) | Route::UnknownCall => true,
+            Route::Extension(_, route) => route.has_json_errors,
+            _ => false,
         }
     }
 

@@ -61,14 +61,14 @@ pub(super) async fn run<H: Handler>(
 
 /// Returns whether another request may follow.
 async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handler: &H) -> bool {
-    if let Err(error) = connection.check_origin(&head, handler) {
-        Box::pin(connection.reject(403, &error.to_string())).await;
+    let origin = connection.check_origin(&head, handler);
+    let mut exchange = Exchange::new(connection, head);
+    if let Err(error) = origin {
+        Box::pin(reject_request(&exchange, handler, 403, &error.to_string())).await;
         return false;
     }
-
-    let mut exchange = Exchange::new(connection, head);
     if !admit(&mut exchange, handler) {
-        Box::pin(exchange.connection.reject(503, "too many connections")).await;
+        Box::pin(reject_request(&exchange, handler, 503, "too many connections")).await;
         return false;
     }
 
@@ -87,6 +87,14 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
     match outcome {
         Ok(()) => exchange.end().await,
         Err(Closed) => false,
+    }
+}
+
+/// Sends an error in the format of the request's route, and closes the connection.
+async fn reject_request(exchange: &Exchange<'_>, handler: &impl Handler, status: u16, text: &str) {
+    match handler.json_rejection(exchange, status, text) {
+        Some(json) => exchange.connection.close_with(status, "application/json", &json).await,
+        None => exchange.connection.reject(status, text).await,
     }
 }
 
@@ -208,8 +216,14 @@ impl Connection {
 
     /// Sends a plain-text error response, and closes the connection.
     async fn reject(&self, status: u16, text: &str) {
+        self.close_with(status, "text/plain; charset=utf-8", text.as_bytes()).await;
+    }
+
+    /// Sends a response whose body is one line, and closes the connection.
+    async fn close_with(&self, status: u16, content_type: &str, line: &[u8]) {
+        let headers = &[("X-Content-Type-Options", "nosniff")];
         let mut out = self.shared.pool.take();
-        response::write_error(&mut out, status, &[("X-Content-Type-Options", "nosniff")], text);
+        response::write_error(&mut out, &ResponseHead { status, content_type, headers }, line);
         let sent = self.send(&mut [IoSlice::new(&out)]).await;
         self.shared.pool.put_back(out);
 

@@ -99,6 +99,12 @@ pub trait Handler: 'static {
         RequestClass::Ordinary
     }
 
+    /// Encodes the reason why the server rejects a request, if its client expects errors in JSON.
+    /// Other clients get the reason as a line of text.
+    fn json_rejection(&self, _: &Exchange<'_>, _status: u16, _reason: &str) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Returns further names under which browsers may address the board, as host names or URLs.
     fn host_names(&self) -> Vec<String> {
         Vec::new()

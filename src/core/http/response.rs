@@ -70,12 +70,11 @@ pub(super) fn write_head(
     });
 }
 
-/// Writes a complete response whose body is one line of plain text, and which closes the
-/// connection.
-pub(super) fn write_error(out: &mut Vec<u8>, status: u16, headers: &[(&str, &str)], text: &str) {
-    let head = ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
-    write_head(out, &head, ResponseFraming::Length(text.len() + 1), ConnectionHeader::Close);
-    write_line(out, format_args!("{text}\n"));
+/// Writes a complete response whose body is one line, and which closes the connection.
+pub(super) fn write_error(out: &mut Vec<u8>, head: &ResponseHead<'_>, line: &[u8]) {
+    write_head(out, head, ResponseFraming::Length(line.len() + 1), ConnectionHeader::Close);
+    out.extend_from_slice(line);
+    out.push(b'\n');
 }
 
 /// Appends formatted text. It adds no line ending.

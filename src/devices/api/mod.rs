@@ -18,7 +18,7 @@ use {
     serde_json::Value,
     solder_api::auth::Caller,
     solder_api::codec::prometheus::MetricsWriter,
-    solder_api::codec::{ApiResult, text},
+    solder_api::codec::{ApiResult, query, text},
     solder_api::{Api, Credentials, ExtensionRoute, strip_segment},
     solder_base::signal::Boxed,
     solder_device_runtime::View,
@@ -52,9 +52,16 @@ impl Extension for DeviceApi {
         }
 
         strip_segment(exchange.path(), "/devices")?;
-        let is_read = matches!(exchange.method(), "GET" | "HEAD");
-        let class = if is_read { RequestClass::Status } else { RequestClass::Command };
-        Some(ExtensionRoute::new(Credentials::Optional, class))
+        let is_watch = query::parse_lenient(exchange.query()).flag("watch").unwrap_or(false);
+        let class = match exchange.method() {
+            "GET" | "HEAD" if is_watch => RequestClass::LongWait,
+            "GET" | "HEAD" => RequestClass::Status,
+            _ => RequestClass::Command,
+        };
+        Some(ExtensionRoute {
+            has_json_errors: true,
+            ..ExtensionRoute::new(Credentials::Optional, class)
+        })
     }
 
     #[cfg(feature = "gpio")]

@@ -43,6 +43,7 @@ mod condition;
 mod control;
 pub mod controller;
 mod cycles;
+mod events;
 mod feedback;
 mod level;
 mod limit;
@@ -82,6 +83,7 @@ pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredComman
 pub use self::comparison::{Bound, Comparison};
 pub use self::condition::{ConditionTimer, RuleCondition, Test};
 pub use self::control::{Blocked, Control, Priority, PriorityRow, RuleConditionStatus};
+pub use self::events::{DeviceEvent, EventFilter};
 pub use self::feedback::FeedbackIndex;
 pub use self::level::Level;
 pub use self::limit::Limit;

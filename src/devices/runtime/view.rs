@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   keys below devices/  --.
-//!   this board's agent   --+--> registry --> subscribers: the web UI, MQTT, the pigpio server
+//!   this board's agent   --+--> registry --> subscribers: watches, the web UI, MQTT, pigpio
 //!   is there a leader?   --'             \-> `read`: CLI commands
 //! ```
 //!
@@ -276,14 +276,12 @@ impl View {
     /// Subscribes to all changes from now on. The first batch of changes includes all devices.
     pub fn subscribe(&self) -> Subscription {
         let pending = Rc::new(PendingChanges::default());
-        if let Some(registry) = &*self.0.registry.borrow() {
-            *pending.changed.borrow_mut() = all_changed(registry);
-            pending.signal.notify();
-        }
-
         self.0.subscribers.borrow_mut().push(Rc::downgrade(&pending));
         self.0.wake.notify();
-        Subscription { view: self.clone(), pending }
+
+        let subscription = Subscription { view: self.clone(), pending };
+        subscription.mark_all_changed();
+        subscription
     }
 
     /// Serves subscribers until it is dropped.
@@ -470,6 +468,14 @@ impl Subscription {
     /// caller can still report why.
     pub async fn loaded(&mut self) -> ChangeSet {
         within(LOAD_TIMEOUT, self.changed()).await.unwrap_or_default()
+    }
+
+    /// Makes the next batch include all devices. Without a registry, it does so anyway.
+    pub fn mark_all_changed(&self) {
+        if let Some(registry) = self.registry() {
+            self.pending.changed.borrow_mut().merge(all_changed(&registry));
+            self.pending.signal.notify();
+        }
     }
 
     /// What has changed since the last call.

@@ -36,6 +36,7 @@ pub(super) fn route(exchange: &Exchange<'_>) -> ExtensionRoute {
         token: token.map(<[u8]>::to_vec),
         // The ID of an instance or a check may contain `//` or `..`.
         is_verbatim: true,
+        has_json_errors: false,
     }
 }
 

@@ -22,7 +22,7 @@ micropython_dir=$cache_home/solder-clients/micropython-1.29.0
 
 install_shell() { command -v jq >/dev/null || apt_install jq; }
 
-install_python() { python_venv examples etcd3gw==2.7.0; }
+install_python() { python_venv examples etcd3gw==2.7.0 openapi-python-client==0.29.1; }
 
 # go_build ARGUMENT...: runs `go build` on the unpacked Debian sources. Compiling without optimization is faster.
 go_build() {
@@ -92,12 +92,18 @@ language_of() {
     esac
 }
 
+generate_client() {
+    PATH=$venv/bin:$PATH openapi-python-client generate --url http://127.0.0.1:2379/openapi.json --output-path solder_api \
+        --meta none >/dev/null
+}
+
 # prepare_program FILE: builds the program, and sets `command`.
 prepare_program() {
     case $(language_of "$1") in
         shell) command=(sh "$1") ;;
         python)
             install_python
+            [ "$1" != generated.py ] || generate_client
             command=("$venv/bin/python" -u "$1")
             ;;
         go)
@@ -209,6 +215,20 @@ check_follower() {
     eventually last_line_is "$after_outage"
 }
 
+# check_device_follower FILE: the program prints the state, a change, and a change after a restart.
+check_device_follower() {
+    solder gpio set kitchen/lamp off >/dev/null
+    start_program
+    eventually test -s output || return
+    solder gpio set kitchen/lamp on >/dev/null
+    eventually diff -u "$1.expected" output || return
+
+    stop_server
+    start_server
+    eventually solder gpio set kitchen/lamp off || return
+    eventually last_line_is "kitchen/lamp is off"
+}
+
 # check_registration FILE: the service is listed as long as the program runs, also after a restart.
 check_registration() {
     start_program
@@ -227,6 +247,7 @@ check_registration() {
 check_program() {
     case $1 in
         follow.py | settings.mjs | micro.py) check_follower "$1" ;;
+        devices.py) check_device_follower "$1" ;;
         register.py) check_registration "$1" ;;
         *) timeout 60 "${command[@]}" 2>errors | diff -u "$1.expected" - ;;
     esac

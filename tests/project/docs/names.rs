@@ -33,6 +33,7 @@ const OTHER_PROGRAMS: &[&str] = &[
     "docker ",
     "dpkg-divert ",
     "podman ",
+    "openapi-python-client ",
     "rustc ",
     "gpg ",
     "jq --unbuffered ",

@@ -70,6 +70,11 @@ pub(super) fn base64() -> Value {
     json!({"type": "string", "format": "byte", "contentEncoding": "base64"})
 }
 
+/// A body of raw bytes.
+pub(super) fn binary() -> Value {
+    json!({"type": "string", "format": "binary"})
+}
+
 pub(super) fn string_enum(names: &[&str]) -> Value {
     json!({"type": "string", "enum": names})
 }

@@ -59,6 +59,12 @@ fn call_operation(call: &CallInfo, schemas: &mut Value) -> Value {
     assert!(!doc.is_empty(), "{} needs a doc comment for {}", request.name, call.target.path);
     let (summary, details) = doc.split_once(". ").unwrap_or((doc.trim_end_matches('.'), ""));
 
+    let mut body = json!({"content": {JSON: {"schema": json_schema(call.request, schemas)}}});
+    // An empty body is one empty request, but in a stream of requests it is none.
+    if matches!(call.target.kind, Kind::BidiStream) {
+        body["required"] = true.into();
+    }
+
     json!({
         "operationId": operation_id(call),
         "tags": [service_name(call)],
@@ -68,7 +74,7 @@ fn call_operation(call: &CallInfo, schemas: &mut Value) -> Value {
             reference("parameters", "Timeout"),
             reference("parameters", "RequireLeader"),
         ],
-        "requestBody": {"content": {JSON: {"schema": json_schema(call.request, schemas)}}},
+        "requestBody": body,
         "responses": call_responses(call, schemas),
     })
 }

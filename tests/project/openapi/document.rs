@@ -24,7 +24,7 @@ HTTPS needs an access token, a user's login or a client certificate.
 
 Later versions may add fields to responses. A response with `x-stream: lines` has one JSON \
 document on each line, and its schema describes one line. A path parameter with `x-multi-segment` \
-may contain unescaped slashes.";
+may contain slashes, percent-encoded or not.";
 
 fn document() -> Value {
     let mut paths = rest::paths();

@@ -38,8 +38,9 @@ const HANDLER_ERRORS: [(u16, &str); 10] = [
 ];
 
 /// With these statuses, a JSON API may also respond with a line of text. That happens if the
-/// request is rejected before it reaches its handler.
-const MAY_BE_TEXT: [u16; 5] = [400, 401, 403, 404, 503];
+/// request is not valid HTTP, or if the address does not serve the route, as before a board has
+/// joined its cluster.
+const MAY_BE_TEXT: [u16; 4] = [400, 403, 404, 503];
 
 /// The statuses with which the HTTP server rejects a request on any path.
 const PROTOCOL_ERRORS: [(u16, &str); 3] = [

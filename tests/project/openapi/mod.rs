@@ -8,6 +8,7 @@ mod calls;
 mod completeness;
 mod document;
 mod errors;
+mod generators;
 mod pretty;
 mod response_check;
 mod rest;

@@ -3,6 +3,9 @@
 
 use serde_json::{Value, json};
 
+/// Marks the content type that comes first. Some generators parse every body as the first type.
+pub(super) const PREFERRED: &str = "x-preferred";
+
 const INLINE_BYTES_MAX: usize = 100;
 
 /// These fields come first, in this order.
@@ -11,7 +14,7 @@ const LEADING_FIELDS: [&str; 8] =
 
 pub(super) fn format(value: &Value) -> String {
     let compact = value.to_string();
-    if compact.len() <= INLINE_BYTES_MAX {
+    if compact.len() <= INLINE_BYTES_MAX && !compact.contains(PREFERRED) {
         return compact;
     }
 
@@ -22,7 +25,7 @@ pub(super) fn format(value: &Value) -> String {
         }
         Value::Object(object) => {
             let mut names: Vec<&String> = object.keys().collect();
-            names.sort_by_key(|name| rank(name));
+            names.sort_by_key(|&name| (object[name][PREFERRED] != true, rank(name)));
 
             let mut fields = Vec::new();
             for name in names {

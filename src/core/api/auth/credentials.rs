@@ -8,7 +8,7 @@ use solder_cluster::auth::Credential;
 use solder_http::{Closed, Exchange, Requester, ResponseHead};
 
 use super::cookie::{DELETE_TOKEN_COOKIE, token_cookie};
-use crate::codec::text::{NO_SNIFF, text_head};
+use crate::codec::text::{NO_SNIFF, json_head, text_head};
 use crate::codec::{ApiError, Code, send_error, send_error_with, status};
 use crate::routes::{Credentials, Route};
 use crate::{Api, ExtensionRoute};
@@ -80,6 +80,10 @@ pub async fn send_unauthorized(
         }
         _ => {
             let headers = &[("WWW-Authenticate", "Basic realm=\"solder\""), NO_SNIFF];
+            if route.has_json_errors() {
+                return send_error_with(exchange, error, json_head(headers), &error.body()).await;
+            }
+
             let head = ResponseHead { headers, ..text_head(error.status()) };
             let text = format!("{}\n", error.text());
             send_error_with(exchange, error, head, text.as_bytes()).await

@@ -3,6 +3,7 @@
 
 mod deadline;
 mod errors;
+pub mod event_stream;
 mod fixed_errors;
 #[cfg(feature = "grpc")]
 mod grpc;

@@ -12,6 +12,9 @@ use crate::codec::{ApiError, Code, HandlerError, HandlerResult, send_error_with,
 pub const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
 pub const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
 
+/// Prevents scripts from running if a browser renders a value despite its content type.
+pub(crate) const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
+
 /// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
 
@@ -35,10 +38,22 @@ pub fn shell_word(word: &str) -> String {
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-/// Reads the request body, which must be text.
+/// Reads the request body, which must be text. See [`decode_text`].
 pub async fn read_text(exchange: &mut Exchange<'_>, bytes_max: usize) -> HandlerResult<String> {
     let body = exchange.body(bytes_max).await?;
-    String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text").into())
+    let text = String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text"))?;
+    Ok(decode_text(exchange, text))
+}
+
+/// Returns the text in a request's body. Some generated clients cannot send plain text, so it may
+/// also be a JSON string.
+pub fn decode_text(exchange: &Exchange<'_>, body: String) -> String {
+    let content_type = exchange.header("content-type").unwrap_or_default();
+    if content_type.starts_with(b"application/json") {
+        serde_json::from_str(&body).unwrap_or(body)
+    } else {
+        body
+    }
 }
 
 /// Reads the request body, which must be one JSON object.

@@ -24,7 +24,7 @@ use solder_http::Exchange;
 use solder_mvcc::store::RecordRef;
 
 use crate::Api;
-use crate::codec::HandlerResult;
+use crate::codec::{HandlerResult, event_stream};
 use crate::rest::events;
 use crate::rest::listing::ListingFormat;
 
@@ -32,7 +32,7 @@ use crate::rest::listing::ListingFormat;
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 const PUT_EVENTS: ListingFormat =
-    ListingFormat { head: events::HEAD, prefix: events::PUT_PREFIX, suffix: b"\n\n" };
+    ListingFormat { head: event_stream::HEAD, prefix: events::PUT_PREFIX, suffix: b"\n\n" };
 
 /// Sends the values in `range` on a stream that has started, and returns their revision.
 ///
@@ -45,7 +45,8 @@ pub(super) async fn send(
 ) -> HandlerResult<Revision> {
     let barrier = within(QUORUM_TIMEOUT, api.member.read_barrier()).await;
     if !matches!(barrier, Some(Ok(()))) {
-        events::send_comment(exchange, "no quorum, so these values may be out of date").await?;
+        event_stream::send_comment(exchange, "no quorum, so these values may be out of date")
+            .await?;
     }
 
     let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };

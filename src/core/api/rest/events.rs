@@ -19,27 +19,14 @@
 
 use solder_base::types::Revision;
 use solder_cluster::member::{SharedEvent, WatchMessage, WatchUpdate};
-use solder_http::{Closed, Exchange, ResponseHead};
+use solder_http::{Closed, Exchange};
 use solder_mvcc::store::RecordRef;
 
 use crate::LARGE_VALUE_BYTES;
-use crate::codec::text::NO_SNIFF;
-use crate::codec::{UNBUFFERED, status};
-use crate::rest::{SANDBOX, ndjson};
-
-pub(super) const HEAD: ResponseHead<'static> = ResponseHead {
-    status: status::OK,
-    content_type: "text/event-stream",
-    headers: &[("Cache-Control", "no-cache"), UNBUFFERED, NO_SNIFF, SANDBOX],
-};
+use crate::rest::ndjson;
 
 /// What precedes the data of a `put` event.
 pub(super) const PUT_PREFIX: &[u8] = b"event: put\ndata: ";
-
-/// Sends a comment, which people see and programs ignore.
-pub(super) async fn send_comment(exchange: &mut Exchange<'_>, text: &str) -> Result<(), Closed> {
-    exchange.chunk(format!(": {text}\n\n").as_bytes()).await
-}
 
 pub(super) async fn send_update(
     message: WatchMessage,

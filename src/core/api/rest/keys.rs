@@ -11,8 +11,8 @@
 //! - `PUT /kv/a` stores the body. `ETag` is its revision. Without a quorum, the status is 202 if
 //!   the key commands one of this board's outputs and was applied locally (see `key_rules`).
 //! - `PUT /kv/a?ttl=10s` stores the body until that time has passed.
-//! - `DELETE /kv/a` deletes the key, or returns 404 if there was none.
-//! - `DELETE /kv/a/?prefix` returns the number of keys, as in `{"deleted":3}`.
+//! - `DELETE /kv/a` deletes the key and returns `{"deleted":1}`, or returns 404 if there was none.
+//! - `DELETE /kv/a/?prefix` deletes all keys with this prefix, and returns their number.
 //!
 //! With `ttl`, the key gets its own lease. The lease of a replaced value expires later and deletes
 //! nothing.
@@ -39,11 +39,11 @@ use solder_mvcc::store;
 
 use crate::Api;
 use crate::auth::Caller;
-use crate::codec::text::{self, NO_SNIFF, bad_request, text_head};
+use crate::codec::text::{self, NO_SNIFF, SANDBOX, bad_request, text_head};
 use crate::codec::{ApiError, ApiResult, Code, HandlerResult, query, status};
+use crate::rest::listing;
 use crate::rest::precondition::{Precondition, etag, matches_etag};
 use crate::rest::watch::{self, Start};
-use crate::rest::{SANDBOX, listing};
 
 const VALUE_TYPE: &str = "application/octet-stream";
 
@@ -234,16 +234,11 @@ async fn delete(
         None => return precondition_failed(exchange).await,
     };
 
-    if is_prefix {
-        let body = format!("{{\"deleted\":{deleted}}}\n");
-        exchange.reply(text::json_head(&[]), body.as_bytes()).await?;
-    } else if deleted == 0 {
-        key_not_found(exchange).await?;
-    } else {
-        let head = ResponseHead { status: status::OK, content_type: "", headers: &[] };
-        exchange.reply(head, b"").await?;
+    if deleted == 0 && !is_prefix {
+        return key_not_found(exchange).await;
     }
-    Ok(())
+    let body = format!("{{\"deleted\":{deleted}}}\n");
+    Ok(exchange.reply(text::json_head(&[]), body.as_bytes()).await?)
 }
 
 /// Runs the operations if the condition holds, and returns the outcome of the last one. Otherwise

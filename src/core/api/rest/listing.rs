@@ -6,9 +6,9 @@ use solder_cluster::member::RangeReader;
 use solder_http::{Closed, Exchange, ResponseHead};
 use solder_mvcc::store::RecordRef;
 
-use crate::codec::text::NO_SNIFF;
+use crate::codec::text::{NO_SNIFF, SANDBOX};
 use crate::codec::{HandlerError, HandlerResult, status};
-use crate::rest::{SANDBOX, ndjson};
+use crate::rest::ndjson;
 use crate::{Api, LARGE_VALUE_BYTES};
 
 /// The number of bytes to buffer before sending.

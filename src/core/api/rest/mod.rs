@@ -9,6 +9,3 @@ mod ndjson;
 pub(super) mod openapi;
 mod precondition;
 mod watch;
-
-/// Prevents scripts from running if a browser renders a value despite its content type.
-const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");

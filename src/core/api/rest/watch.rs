@@ -19,8 +19,6 @@
 //! connection open and the client's position valid. For a single key that exists, the id is its
 //! ETag, which outlasts every compaction. Otherwise it is the current revision.
 
-use std::time::Duration;
-
 use solder_base::types::{Error, KeyRange, RangeRequest, Revision, limits};
 use solder_cluster::member::{WatchId, WatchRequest, WatchUpdate};
 use solder_http::Exchange;
@@ -29,10 +27,8 @@ use crate::Api;
 use crate::calls::next_while_connected;
 use crate::codec::query::Query;
 use crate::codec::text::bad_request;
-use crate::codec::{ApiError, ApiResult, HandlerError, HandlerResult};
+use crate::codec::{ApiError, ApiResult, HandlerError, HandlerResult, event_stream};
 use crate::rest::{current_values, events};
-
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// In a read, this stands for the newest revision.
 const NEWEST: Revision = Revision(0);
@@ -94,7 +90,9 @@ pub(super) async fn serve(
     match watch.run(exchange).await {
         Ok(()) => {}
         // When the client reconnects, it gets a lasting error as an HTTP status.
-        Err(HandlerError::Api(error)) => events::send_comment(exchange, &error.text()).await?,
+        Err(HandlerError::Api(error)) => {
+            event_stream::send_comment(exchange, &error.text()).await?
+        }
         Err(HandlerError::Closed) => return Err(HandlerError::Closed),
     }
     Ok(exchange.finish().await?)
@@ -126,7 +124,7 @@ impl KeyWatch<'_> {
         // A change that the client makes once it has the head must not precede the watch.
         let next_change = self.api.member.header().revision.next();
         let mut stream = self.api.member.watch_stream();
-        exchange.start(events::HEAD).await?;
+        exchange.start(event_stream::HEAD).await?;
 
         let first = match self.start {
             Start::NextChange => next_change,
@@ -134,7 +132,7 @@ impl KeyWatch<'_> {
             Start::CurrentValues => self.send_current_values(exchange).await?.next(),
         };
         stream.create(WatchId(0), self.request(first))?;
-        events::send_comment(exchange, &format!("watching from revision {first}")).await?;
+        event_stream::send_comment(exchange, &format!("watching from revision {first}")).await?;
 
         // The revision of the last change that the client has seen.
         let mut seen = Revision(first.0 - 1);
@@ -166,7 +164,7 @@ impl KeyWatch<'_> {
         WatchRequest {
             range: self.range.clone(),
             start,
-            progress_notify: Some(KEEP_ALIVE),
+            progress_notify: Some(event_stream::KEEP_ALIVE),
             ..WatchRequest::default()
         }
     }

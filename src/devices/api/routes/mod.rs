@@ -3,6 +3,7 @@
 //! ```text
 //!   rest            /devices                     --+--> Gateway
 //!   raw_commands    puts that the store rejects  --'
+//!   watch           /devices?watch
 //!   history         /page/past
 //!   metrics         the device metrics of /metrics
 //!   conditions      a device and its problems, for the status and the web UI
@@ -23,6 +24,7 @@ mod raw_commands;
 mod rest;
 mod switchable;
 mod target;
+mod watch;
 
 use std::time::Duration;
 

@@ -4,6 +4,7 @@
 //!   known states.
 //! - `GET /devices?local` lists only this board, without labels. It does not need the store.
 //! - `GET /devices/kitchen/lamp` returns one device.
+//! - `GET /devices?watch` and `GET /devices/kitchen/lamp?watch` stream the states (see `watch`).
 //! - `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press` or `input pull-up`
 //!   sends a command, and responds when the device has executed it.
 //! - `PUT /devices/garage/door` with `pulse` triggers a momentary output.
@@ -33,7 +34,7 @@ use super::target::{CommandTarget, resolve_name};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, DEVICE_LIST, Exchange, HandlerError, HandlerResult,
     ReadScope, bad_request, client, hide_unreadable, overview, send_command, view, waiting_device,
-    withdraw,
+    watch, withdraw,
 };
 use crate::api::keys::permissions::COMMAND_BYTES_MAX;
 
@@ -67,12 +68,32 @@ pub(crate) async fn handle(
 
 /// Sends all devices and boards, or with `?local` only this board.
 async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::parse_strict(exchange.query(), &["local"])?;
-    if query.flag("local")? {
+    let query = query::parse_strict(exchange.query(), &["local", "watch", "now"])?;
+    let is_local = query.flag("local")?;
+    if is_watch(&query)? {
+        if is_local {
+            return Err(
+                bad_request("local and watch cannot be combined. Remove one of them").into()
+            );
+        }
+        return Box::pin(watch::serve(api, caller, None, exchange)).await;
+    }
+
+    if is_local {
         api.send_list(OWN_DEVICE_LIST, caller, exchange, Box::pin(list_own(api, caller))).await
     } else {
         api.send_list(DEVICE_LIST, caller, exchange, Box::pin(list_all(api, caller))).await
     }
+}
+
+/// A watch always starts with the current states, so `now` changes nothing. It is accepted because
+/// `/kv` needs it.
+fn is_watch(query: &Query) -> ApiResult<bool> {
+    let is_watch = query.flag("watch")?;
+    if query.flag("now")? && !is_watch {
+        return Err(bad_request("now works only with watch. Add &watch"));
+    }
+    Ok(is_watch)
 }
 
 async fn list_own(api: &Api, caller: &Caller) -> ApiResult<List> {
@@ -95,8 +116,11 @@ async fn list_all(api: &Api, caller: &Caller) -> ApiResult<List> {
 
 /// Sends one device. A device of this board lacks only its label while the store is unavailable.
 async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    query::parse_strict(exchange.query(), &[])?;
+    let query = query::parse_strict(exchange.query(), &["watch", "now"])?;
     let name = decode_name(name)?;
+    if is_watch(&query)? {
+        return Box::pin(watch::serve(api, caller, Some(&name), exchange)).await;
+    }
 
     let describe_own = Box::pin(describe_if_own(api, caller, &name));
     let own = api.share_list(OWN_DEVICE_LIST, caller, exchange, describe_own).await?;
@@ -181,7 +205,7 @@ async fn read_command(query: &Query, exchange: &mut Exchange<'_>) -> HandlerResu
     let text = match query.first("command") {
         Some(text) => text.to_owned(),
         None => match exchange.body(COMMAND_BYTES_MAX).await {
-            Ok(body) => String::from_utf8_lossy(&body).into_owned(),
+            Ok(body) => text::decode_text(exchange, String::from_utf8_lossy(&body).into_owned()),
             Err(BodyError::Closed) => return Err(HandlerError::Closed),
             Err(error) => return Err(bad_request(error).into()),
         },

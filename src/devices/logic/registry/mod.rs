@@ -181,10 +181,12 @@ impl DeviceRegistry {
     }
 
     /// Replaces the reports of all devices of this server's board.
-    pub fn set_local_reports(&mut self, reports: BTreeMap<String, Report>) {
+    pub fn set_local_reports(&mut self, mut reports: BTreeMap<String, Report>) {
         let Some(board_name) = &self.local_board else { return };
         let board = self.boards.entry(board_name.clone()).or_default();
-        for name in reports.keys() {
+        for (name, report) in &mut reports {
+            // Otherwise every device would count as changed whenever one of them changes.
+            report.time.clear();
             board.devices.entry(name.clone()).or_default();
         }
 

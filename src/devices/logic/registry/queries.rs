@@ -6,7 +6,8 @@ use super::DeviceRegistry;
 use super::board::BoardEntry;
 use super::device::DeviceEntry;
 use crate::{
-    AutomationStatuses, BoardList, DeviceKind, DeviceName, DeviceState, Health, Level, UNKNOWN,
+    AutomationStatuses, BoardList, DeviceKind, DeviceName, DeviceState, Health, Level, Report,
+    UNKNOWN,
 };
 
 /// What keeps a board from updating a report.
@@ -120,6 +121,11 @@ impl DeviceRegistry {
             state.wanted = Some(waiting);
         }
         Some(state)
+    }
+
+    /// Returns the newest report of a device, unless it has expired.
+    pub(crate) fn report(&self, name: &DeviceName) -> Option<&Report> {
+        self.entry(name)?.current_report()
     }
 
     /// The `kind` of [`DeviceRegistry::state`], without the cost of copying the device's rules.

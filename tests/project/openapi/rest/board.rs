@@ -8,6 +8,7 @@ use crate::project::openapi::builders::{
     Annotate as _, JSON, TEXT, array_of, boolean, integer, map_of, object,
     path_parameter_with_slashes, query_parameter, response, schema_ref, string,
 };
+use crate::project::openapi::pretty::PREFERRED;
 
 pub(super) fn add_paths(paths: &mut Value) {
     paths["/self"] = json!({"get": get_board()});
@@ -29,9 +30,13 @@ fn get_field() -> Value {
     let formats = "A string is returned as plain text. Other values have the same formats as \
         `/self`.";
     let any_value = json!({});
+    let mut success = json_or_text_response(formats, any_value);
+    // Only text can be parsed whichever field is requested.
+    success["content"][TEXT][PREFERRED] = true.into();
+
     Operation::new("Self_GetField", "Returns one part of `/self`")
         .parameters([wait_parameter()])
-        .response(200, json_or_text_response(formats, any_value))
+        .response(200, success)
         .build()
 }
 

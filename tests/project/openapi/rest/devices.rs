@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::operation::Operation;
 use crate::project::openapi::builders::{
-    Annotate as _, array_of, boolean, integer, map_of, object, path_parameter_with_slashes,
-    query_flag, query_parameter, schema_ref, string, string_enum,
+    Annotate as _, JSON, array_of, boolean, integer, map_of, object, path_parameter_with_slashes,
+    query_flag, query_parameter, response, schema_ref, string, string_enum,
 };
 use crate::project::openapi::errors::{ErrorFormat, error_responses};
 
@@ -32,16 +32,45 @@ fn operation_with_json_errors(id: &str, summary: &str) -> Operation {
 fn list_devices() -> Value {
     let local = query_flag("local")
         .doc("Lists only this board, without labels. This works while the store is unavailable.");
-    operation_with_json_errors("Devices_List", "Lists all devices and boards")
-        .parameters([local])
-        .returns_json(schema_ref("DeviceList"))
-        .build()
+    let start = "The stream starts with `reset`, a `put` for each device, and `synced`. On \
+        `reset`, forget all devices.";
+
+    operation_with_json_errors(
+        "Devices_List",
+        "Lists all devices and boards, or watches the devices",
+    )
+    .parameters([local].into_iter().chain(watch_parameters()))
+    .response(200, json_or_events(schema_ref("DeviceList"), start))
+    .build()
 }
 
 fn get_device() -> Value {
-    operation_with_json_errors("Devices_Get", "Returns a device")
-        .returns_json(schema_ref("Device"))
+    let start = "The stream starts with a `put`, or with a `delete` if the device does not exist.";
+
+    operation_with_json_errors("Devices_Get", "Returns or watches a device")
+        .parameters(watch_parameters())
+        .response(200, json_or_events(schema_ref("Device"), start))
         .build()
+}
+
+fn watch_parameters() -> [Value; 2] {
+    [
+        query_flag("watch")
+            .doc("Streams the current state and then every change as server-sent events."),
+        query_flag("now")
+            .doc("Has no effect, because a watch always starts with the current state."),
+    ]
+}
+
+/// The successful response to a GET. `start` describes the first events of a watch.
+fn json_or_events(schema: Value, start: &str) -> Value {
+    let events = format!(
+        "The data of the event `put` is a `Device`, with `BOARD/NAME` in the additional field \
+            `device`. The data of `delete` has only that field. {start}"
+    );
+    let mut success = response("Success. With `watch`, a stream of events.", JSON, schema);
+    success["content"]["text/event-stream"] = json!({"schema": string().doc(&events)});
+    success
 }
 
 fn send_command() -> Value {

@@ -5,9 +5,8 @@ use serde_json::{Value, json};
 
 use super::operation::Operation;
 use crate::project::openapi::builders::{
-    Annotate as _, BINARY, JSON, base64, header_parameter, integer, object,
-    path_parameter_with_slashes, query_flag, query_parameter, response, schema_ref, string,
-    text_response,
+    Annotate as _, BINARY, base64, binary, header_parameter, integer, object,
+    path_parameter_with_slashes, query_flag, query_parameter, schema_ref, string, text_response,
 };
 
 pub(super) fn add_paths(paths: &mut Value) {
@@ -60,7 +59,7 @@ fn value_list_or_events() -> Value {
             stream of events.",
         "headers": {"ETag": etag_header()},
         "content": {
-            BINARY: {},
+            BINARY: {"schema": binary()},
             "application/x-ndjson": {"schema": schema_ref("KeyLine"), "x-stream": "lines"},
             "text/event-stream": {"schema": string().doc(events)},
         },
@@ -77,7 +76,7 @@ fn put_key() -> Value {
 
     Operation::new("Keys_Put", "Stores a value")
         .parameters([ttl, if_match(), if_none_match()])
-        .request_body("The value. The content type is ignored.", json!({BINARY: {}}))
+        .request_body("The value. The content type is ignored.", BINARY, binary())
         .response(200, stored)
         .response(202, text_response(executed_locally))
         .response(412, precondition_failed())
@@ -89,12 +88,10 @@ fn delete_key() -> Value {
 
     let properties = json!({"deleted": integer().doc("The number of deleted keys.")});
     let count = object(properties).required(&["deleted"]);
-    let mut deleted = response("Deleted. The response has a body only with `prefix`.", JSON, count);
-    deleted["x-optional-body"] = true.into();
 
     Operation::new("Keys_Delete", "Deletes a key or a prefix")
         .parameters([prefix, if_match(), if_none_match()])
-        .response(200, deleted)
+        .returns_json(count)
         .response(412, precondition_failed())
         .build()
 }

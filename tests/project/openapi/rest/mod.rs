@@ -51,8 +51,7 @@ pub(super) fn schemas() -> Value {
 fn add_head_and_post(paths: &mut Value) {
     for (path, item) in paths.as_object_mut().unwrap() {
         if let Some(get) = item.get("get") {
-            item["head"] =
-                copy_operation(get, "Head", "The same as GET, but the response has no body.");
+            item["head"] = head_operation(get);
         }
         // `/kv/` rejects POST, because `curl -d` sends it by accident.
         if let Some(put) = item.get("put")
@@ -61,6 +60,16 @@ fn add_head_and_post(paths: &mut Value) {
             item["post"] = copy_operation(put, "Post", "The same as PUT.");
         }
     }
+}
+
+/// A generated client would try to parse the bodies of GET's responses.
+fn head_operation(get: &Value) -> Value {
+    let mut head = copy_operation(get, "Head", "The same as GET, but the response has no body.");
+    head["responses"] = json!({
+        "200": {"description": "Success."},
+        "default": {"description": "The status and headers that GET would return."},
+    });
+    head
 }
 
 /// Copies an operation for another method.

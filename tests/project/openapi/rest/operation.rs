@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::project::openapi::builders::{JSON, TEXT, response, string, text_response};
+use crate::project::openapi::builders::{JSON, response, string, text_response};
 use crate::project::openapi::errors::{ErrorFormat, error_responses};
 
 pub(super) struct Operation {
@@ -34,13 +34,23 @@ impl Operation {
         self
     }
 
-    pub(super) fn request_body(mut self, description: &str, content: Value) -> Operation {
+    /// There is only one content type, because generators confuse bodies that share a schema.
+    pub(super) fn request_body(
+        mut self,
+        description: &str,
+        content_type: &str,
+        schema: Value,
+    ) -> Operation {
+        let content = json!({content_type: {"schema": schema}});
         self.json["requestBody"] = json!({"description": description, "content": content});
         self
     }
 
+    /// Some generators skip a body of type `text/plain`, so the text is described as JSON.
     pub(super) fn text_request_body(self, description: &str) -> Operation {
-        self.request_body(description, json!({TEXT: {"schema": string()}}))
+        let description =
+            format!("{description} With any other content type, send the plain text.");
+        self.request_body(&description, JSON, string())
     }
 
     /// Adds a response, or replaces the error response with this status.

@@ -43,19 +43,21 @@ fn register() -> Value {
     let mut parameters = Vec::new();
     for (name, field) in service_definition_schema()["properties"].as_object().unwrap() {
         let description = field["description"].as_str().unwrap();
-        parameters.push(query_parameter(name, string()).doc(description));
+        let schema = match field["type"].as_str() {
+            Some("integer") => integer(),
+            Some("boolean") => boolean(),
+            _ => string(),
+        };
+        parameters.push(query_parameter(name, schema).doc(description));
     }
 
-    let body_description = "Each setting may be in the body or in the query. In a form or query, \
-        separate list items with commas.";
-    let body_formats = json!({
-        JSON: {"schema": schema_ref("ServiceDefinition")},
-        "application/x-www-form-urlencoded": {"schema": schema_ref("ServiceDefinition")},
-    });
+    let body_description = "Each setting may be in the body or in the query. The body may also be a \
+        form, such as `port=8080&check=/health`. In a form or query, separate list items with \
+        commas.";
 
     Operation::new("Services_Register", "Registers a service on this board")
         .parameters(parameters)
-        .request_body(body_description, body_formats)
+        .request_body(body_description, JSON, schema_ref("ServiceDefinition"))
         .returns_confirmation()
         .build()
 }

@@ -1,0 +1,258 @@
+//! `GET /devices?watch`: the state of each device and then every change, as server-sent events.
+//!
+//! ```text
+//! event: reset
+//! data: {}
+//!
+//! event: put
+//! data: {"device":"kitchen/lamp","kind":"output","line":"GPIO17","state":"on","health":"healthy"}
+//!
+//! event: synced
+//! data: {}
+//!
+//! event: delete
+//! data: {"device":"kitchen/lamp"}
+//! ```
+//!
+//! As with `/kv?watch&now`, the watch of a single device has no `reset` and `synced`, and starts
+//! with `delete` if the device does not exist. Events have no ID, because this board's own devices
+//! change without a revision. A client that reconnects gets all states again.
+//!
+//! Nothing is queued. The view's subscription collects the names of the changed devices, and their
+//! events are encoded when the client can take them. [`EventFilter`] decides what is an event.
+
+use std::collections::BTreeSet;
+use std::future;
+use std::time::Instant;
+
+use async_io::Timer;
+use futures_lite::FutureExt as _;
+use serde::Serialize;
+use solder_api::codec::event_stream::{self, KEEP_ALIVE};
+use solder_api::codec::text::json_text;
+use solder_base::signal::{returning, within};
+use solder_base::time_slice::TimeSlice;
+use solder_device_logic::{ChangeSet, DeviceEvent, DeviceName, DeviceState, EventFilter};
+use solder_device_runtime::{Subscription, parse_device_name};
+use solder_http::Closed;
+
+use super::{Api, Caller, CommandTarget, Exchange, HandlerResult, ReadScope, view};
+
+/// The events that are sent together. A client that stops reading holds this much memory.
+const CHUNK_BYTES: usize = 8 << 10;
+
+/// Streams the device `name`, or all devices that the client may read.
+pub(super) async fn serve(
+    api: &Api,
+    caller: &Caller,
+    name: Option<&str>,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    let auth_revision = api.member.auth().users().revision;
+    let readable = ReadScope::for_caller(api, caller).await?;
+    let view = view(api)?;
+
+    // The first states should include the commands that the client has completed. Without a quorum,
+    // the view marks the devices of other boards as offline.
+    let cluster = view.cluster();
+    if cluster.is_current() {
+        within(cluster.call_timeouts().quorum, cluster.read_barrier()).await;
+    }
+    let only = match name {
+        Some(name) => Some(Box::pin(find_device(api, caller, &readable, name)).await?),
+        None => None,
+    };
+
+    let now = Instant::now();
+    let mut watch = DeviceWatch {
+        api,
+        readable,
+        auth_revision,
+        only,
+        subscription: view.subscribe(),
+        changed: BTreeSet::new(),
+        filter: EventFilter::default(),
+        is_synced: false,
+        started_at: now,
+        sent_at: now,
+    };
+    exchange.start(event_stream::HEAD).await?;
+    watch.run(exchange).await?;
+    Ok(exchange.finish().await?)
+}
+
+/// Accepts the same names as a command. A device that does not exist yet needs its exact name.
+async fn find_device(
+    api: &Api,
+    caller: &Caller,
+    readable: &ReadScope,
+    name: &str,
+) -> HandlerResult<DeviceName> {
+    let error = match CommandTarget::find(api, caller, name).await {
+        Ok(target) => return Ok(target.device),
+        Err(error) => error,
+    };
+    let device = parse_device_name(name).ok();
+    device.filter(|device| readable.contains(api, &device.to_string())).ok_or(error)
+}
+
+struct DeviceWatch<'a> {
+    api: &'a Api,
+    readable: ReadScope,
+    /// The version of the users and roles that the events so far have followed.
+    auth_revision: u64,
+    /// `None`: all devices.
+    only: Option<DeviceName>,
+    subscription: Subscription,
+    /// The devices that may have an event.
+    changed: BTreeSet<DeviceName>,
+    filter: EventFilter,
+    /// The first state of each device has been sent.
+    is_synced: bool,
+    started_at: Instant,
+    sent_at: Instant,
+}
+
+enum Wakeup {
+    Disconnected,
+    RolesChanged,
+    DevicesChanged(ChangeSet),
+    TimerFired,
+}
+
+impl DeviceWatch<'_> {
+    /// Sends events until the client disconnects, or a user may no longer read a device. The core
+    /// ends the response if a credential is revoked.
+    async fn run(&mut self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+        if self.only.is_none() {
+            self.send(exchange, "event: reset\ndata: {}\n\n").await?;
+        }
+
+        loop {
+            match self.next_wakeup(exchange).await {
+                Wakeup::Disconnected => return Ok(()),
+                Wakeup::RolesChanged if self.has_lost_permission() => return Ok(()),
+                Wakeup::RolesChanged => {
+                    self.auth_revision = self.api.member.auth().users().revision;
+                    // More devices may be readable now.
+                    self.subscription.mark_all_changed();
+                }
+                Wakeup::DevicesChanged(changes) => {
+                    self.changed.extend(changes.devices);
+                    let is_complete = self.send_changes(exchange).await?;
+                    if is_complete && !self.is_synced {
+                        self.finish_sync(exchange).await?;
+                    }
+                }
+                Wakeup::TimerFired => {}
+            }
+
+            if self.sent_at.elapsed() >= KEEP_ALIVE {
+                self.send(exchange, ": still here\n\n").await?;
+            }
+        }
+    }
+
+    async fn next_wakeup(&mut self, exchange: &mut Exchange<'_>) -> Wakeup {
+        let roles_changed = async {
+            let ReadScope::User(_) = self.readable else { return future::pending().await };
+            let auth = self.api.member.auth();
+            auth.wait_while_users(|users| users.revision == self.auth_revision).await;
+            Wakeup::RolesChanged
+        };
+
+        // While the view reads all keys again, it has no states. It reports a change afterwards.
+        let has_registry = self.subscription.registry().is_some();
+        let hold_ended = async {
+            let next = self.filter.next_update().filter(|_| has_registry);
+            let Some((device, at)) = next else { return future::pending().await };
+            Timer::at(self.started_at + at).await;
+            let devices = [device.clone()].into();
+            Wakeup::DevicesChanged(ChangeSet { devices, ..ChangeSet::default() })
+        };
+        let devices_changed = async { Wakeup::DevicesChanged(self.subscription.changed().await) };
+
+        returning(exchange.closed(), Wakeup::Disconnected)
+            .or(roles_changed)
+            .or(hold_ended)
+            .or(devices_changed)
+            .or(returning(Timer::at(self.sent_at + KEEP_ALIVE), Wakeup::TimerFired))
+            .await
+    }
+
+    fn may_read(&self, device: &DeviceName) -> bool {
+        self.readable.contains(self.api, &device.to_string())
+    }
+
+    fn has_lost_permission(&self) -> bool {
+        self.filter.devices().chain(&self.only).any(|device| !self.may_read(device))
+    }
+
+    /// Sends the events of the changed devices. Returns false if some must wait for the view.
+    async fn send_changes(&mut self, exchange: &mut Exchange<'_>) -> Result<bool, Closed> {
+        let mut slice = TimeSlice::start();
+        loop {
+            let Some(events) = self.next_chunk(&slice) else { return Ok(false) };
+            if !events.is_empty() {
+                self.send(exchange, &events).await?;
+            }
+            if self.changed.is_empty() {
+                return Ok(true);
+            }
+            slice.yield_if_over().await;
+        }
+    }
+
+    /// Encodes the events of some changed devices. Returns `None` while the view has no states.
+    fn next_chunk(&mut self, slice: &TimeSlice) -> Option<String> {
+        let registry = self.subscription.registry()?;
+        let now = self.started_at.elapsed();
+
+        let mut events = String::new();
+        while let Some(device) = self.changed.pop_first() {
+            let is_selected = self.only.as_ref().is_none_or(|only| *only == device);
+            if is_selected && self.may_read(&device) {
+                for event in self.filter.update(now, &device, &registry) {
+                    events += &encode_event(&device, &event);
+                }
+            }
+            if events.len() >= CHUNK_BYTES || slice.is_over() {
+                break;
+            }
+        }
+        Some(events)
+    }
+
+    async fn finish_sync(&mut self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+        self.is_synced = true;
+        let event = match &self.only {
+            None => "event: synced\ndata: {}\n\n".to_owned(),
+            Some(_) if self.filter.devices().next().is_some() => return Ok(()),
+            Some(device) => encode_event(device, &DeviceEvent::Delete),
+        };
+        self.send(exchange, &event).await
+    }
+
+    async fn send(&mut self, exchange: &mut Exchange<'_>, text: &str) -> Result<(), Closed> {
+        exchange.chunk(text.as_bytes()).await?;
+        self.sent_at = Instant::now();
+        exchange.backpressure().wait().await;
+        Ok(())
+    }
+}
+
+fn encode_event(device: &DeviceName, event: &DeviceEvent) -> String {
+    #[derive(Serialize)]
+    struct EventData<'a> {
+        device: String,
+        #[serde(flatten)]
+        state: Option<&'a DeviceState>,
+    }
+
+    let (name, state) = match event {
+        DeviceEvent::Put(state) => ("put", Some(&**state)),
+        DeviceEvent::Delete => ("delete", None),
+    };
+    let data = json_text(&EventData { device: device.to_string(), state });
+    format!("event: {name}\ndata: {data}\n\n")
+}
