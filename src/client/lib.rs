@@ -34,9 +34,11 @@
 //! # Ok(()) }
 //! ```
 //!
+//! [`ClientBuilder`] also takes a token as text, a user's password, and timeouts.
+//!
 //! # Keys
 //!
-//! [`Kv`] reads and writes keys. To react to a setting, follow it. A [`Follow`] reports the current
+//! [`Kv`] reads and writes keys, one at a time or in a [`Transaction`]. To react to a setting, follow it. A [`Follow`] reports the current
 //! values first, and then each change:
 //!
 //! ```no_run
@@ -97,7 +99,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! To add tags, or to choose the address, use [`Services::register_with`].
+//! To add tags, or to choose the address, use [`Services::register_with`]. To learn of changes, use
+//! [`Services::follow`].
 //!
 //! # Leases and locks
 //!
@@ -126,33 +129,37 @@
 //! Any board serves any request, so a program need not know which board is the leader. The cluster
 //! needs a quorum: with three voters, it survives the loss of any one board.
 //!
-//! When it connects, the client learns the other boards' addresses, and later moves to another board
-//! if its board fails. Name several boards if the program must also start while one is offline. Other
-//! boards require a token, so a program that connects to `localhost` without one uses only its own
-//! board, and waits for that board to return.
+//! The client learns the other boards' addresses when it connects, and checks them every five
+//! seconds. It moves to another board if its board fails, freezes or is cut off. Name several boards
+//! if the program must also start while one is offline. Other boards require a token, so a program
+//! that connects to `localhost` without one uses only its own board, and waits for that board to
+//! return.
 //!
-//! - A call waits up to about ten seconds for an election or a restart. It then fails with an error
-//!   that [is transient](Error::is_transient).
+//! - A call waits up to ten seconds for an election or a restart. It then fails with an error that
+//!   [is transient](Error::is_transient). A read continues while its response keeps arriving.
 //! - A write is never repeated if it may have taken effect, as when its board dies before responding.
-//!   It fails with a transient error, and the program decides whether to send it again.
-//! - A [`Follow`] and a [`Lease`] continue after an outage of any length. They fail only if retrying
-//!   cannot help, as with a revoked token.
+//!   [`Error::may_have_applied`] is then true, and the program decides whether to send it again.
+//! - Followers, a [`Lease`], a [`Registration`] and a waiting [`lock`](Client::lock) continue after
+//!   an outage of any length. Meanwhile their [`Health`] reports the error. They fail only if
+//!   retrying cannot help, as with a revoked token or a cluster with another CA.
 //! - A [`Lock`] that cannot be renewed is [lost](Lock::lost) before another client can get it.
 //!
 //! # etcd's API
 //!
-//! For transactions, history and administration, [`Client`] has a method for each call of etcd's v3
-//! API. [`rpc`] defines their messages.
+//! For history and administration, [`Client::call`] sends any request that [`rpc`] defines, and
+//! [`Client::watch`] returns raw events.
 
 pub mod client;
 pub mod rpc;
 
 #[doc(inline)]
-pub use self::client::{Change, Client, ClientBuilder, Entry, Error, Follow, Kv, Lease, Lock};
+pub use self::client::{
+    Change, Client, ClientBuilder, Entry, Error, Follow, Health, Kv, Lease, Lock, Transaction,
+};
 #[doc(inline)]
 pub use self::client::{
     Device, DeviceEvent, DeviceEvents, DeviceHealth, DeviceKind, DeviceState, DeviceValue,
-    Registration, Service, ServiceInstance, Services,
+    Registration, Service, ServiceEvents, ServiceInstance, Services,
 };
 
 /// The shared types that appear in the signatures of [`client`] and [`rpc`].

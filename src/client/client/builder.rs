@@ -1,25 +1,18 @@
-//! Creates a client from addresses, a token file and a CA file.
-//!
-//! A program that names one board should survive the loss of that board. So the client lists the
-//! members once, and adds the addresses that it can use just as it uses the given ones:
-//!
-//! - With HTTPS, every HTTPS address. The CA proves that the server belongs to the cluster.
-//! - With plain HTTP over the network, every such address.
-//! - With plain HTTP on loopback, the loopback addresses at which this cluster responds. Another
-//!   board's `127.0.0.1` may be an unrelated server here.
+//! Creates a client from addresses, credentials and timeouts.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use solder_common::input;
+use solder_common::secret::Secret;
 use solder_common::tls::{Trust, read_certificates};
 
-use super::{Client, ClientError, Endpoint, Error, Options, Security};
-use crate::rpc::{KnownMembersResponse, MemberListRequest};
-
-/// Each unreachable address delays a call during an outage. This many cover every voter.
-const LEARNED_ENDPOINTS_MAX: usize = 8;
+use super::handle::CALL_TIMEOUT;
+use super::learning::{is_local, start_learning};
+use super::{Client, Endpoint, Error, Options, Security};
 
 /// One address or several: `"board1"`, `"board1:2379,board2:2379"`, `["board1", "board2"]`.
 ///
@@ -81,27 +74,37 @@ impl<T: AsRef<str>> From<&Vec<T>> for Addresses {
     }
 }
 
-/// Connects with an access token. [`Client::builder`] creates it.
+/// Connects with credentials, or with other timeouts. [`Client::builder`] creates it.
 ///
-/// `solder access new NAME --token-file token --ca-file ca.crt` writes both files.
+/// `solder access new NAME --token-file token --ca-file ca.crt` writes the files for
+/// [`token_file`](ClientBuilder::token_file) and [`ca_file`](ClientBuilder::ca_file).
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct ClientBuilder {
-    token_file: Option<PathBuf>,
+    credential: Option<Credential>,
     ca_file: Option<PathBuf>,
+    timeout: Option<Duration>,
+    connect_timeout: Option<Duration>,
+}
+
+#[derive(Clone, Debug)]
+enum Credential {
+    TokenFile(PathBuf),
+    Token(Secret),
+    Password { user: String, password: Secret },
 }
 
 impl Client {
     /// Connects without a token, as a program on a board does. From another machine, use
     /// [`Client::builder`].
     ///
-    /// Fails if none of the [addresses](Addresses) responds within about ten seconds. Afterwards
-    /// the client reconnects automatically. See [Outages](crate#outages).
+    /// Fails if none of the [addresses](Addresses) responds within ten seconds. Afterwards the
+    /// client reconnects automatically. See [Outages](crate#outages).
     pub async fn connect(addresses: impl Into<Addresses>) -> Result<Client, Error> {
         Client::builder().connect(addresses).await
     }
 
-    /// Prepares to connect with a token file and a CA file.
+    /// Prepares to connect with credentials, or with other timeouts.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -110,7 +113,20 @@ impl Client {
 impl ClientBuilder {
     /// Sends the access token in this file with every request.
     pub fn token_file(self, path: impl Into<PathBuf>) -> ClientBuilder {
-        ClientBuilder { token_file: Some(path.into()), ..self }
+        ClientBuilder { credential: Some(Credential::TokenFile(path.into())), ..self }
+    }
+
+    /// Like [`token_file`](ClientBuilder::token_file), with the content of that file.
+    pub fn token(self, token: impl Into<String>) -> ClientBuilder {
+        ClientBuilder { credential: Some(Credential::Token(Secret::new(token.into()))), ..self }
+    }
+
+    /// Logs in as a user from `solder user add`, instead of with a token. etcd does not accept this.
+    ///
+    /// The password crosses the network unencrypted only if an address starts with `http://`.
+    pub fn password(self, user: impl Into<String>, password: impl Into<String>) -> ClientBuilder {
+        let (user, password) = (user.into(), Secret::new(password.into()));
+        ClientBuilder { credential: Some(Credential::Password { user, password }), ..self }
     }
 
     /// Uses HTTPS, and trusts only servers with a certificate from the CA in this file.
@@ -118,48 +134,94 @@ impl ClientBuilder {
         ClientBuilder { ca_file: Some(path.into()), ..self }
     }
 
+    /// Sets how long a call may take, including retries. The default is ten seconds.
+    ///
+    /// One board gets five seconds of that time to respond, or half of it if that is more.
+    pub fn timeout(self, timeout: Duration) -> ClientBuilder {
+        ClientBuilder { timeout: Some(timeout), ..self }
+    }
+
+    /// Sets how long to wait for a connection to one board. The default is two seconds.
+    pub fn connect_timeout(self, timeout: Duration) -> ClientBuilder {
+        ClientBuilder { connect_timeout: Some(timeout), ..self }
+    }
+
     /// Reads the files, and connects as [`Client::connect`] does.
     pub async fn connect(self, addresses: impl Into<Addresses>) -> Result<Client, Error> {
-        let mut options = self.options(addresses.into())?;
-        let client = Client::new(options.clone());
+        let mut client = Client::new(self.options(addresses.into())?);
+        client.timeout = self.timeout.unwrap_or(CALL_TIMEOUT);
 
-        let members = match client.call_retrying(&MemberListRequest::default()).await {
-            Ok(members) => members,
-            // The token is valid, but may not list the members.
-            Err(ClientError::Refused { code: ClientError::PERMISSION_DENIED, .. }) => {
-                return Ok(client);
-            }
-            Err(error) => return Err(error.into()),
-        };
-
-        // Start with the address that has just responded.
-        let responding = client.current_endpoint();
-        let position = options.endpoints.iter().position(|endpoint| endpoint == responding);
-        options.endpoints.rotate_left(position.unwrap_or(0));
-        options.endpoints.extend(other_boards(&client, members).await);
-        Ok(Client::new(options))
+        start_learning(&client).await?;
+        client.options = Arc::new(client.current_options());
+        Ok(client)
     }
 
     fn options(&self, Addresses(addresses): Addresses) -> Result<Options, Error> {
         if addresses.is_empty() {
             return Err(Error::Invalid("no address was given. Example: localhost:2379".to_owned()));
         }
+        if [self.timeout, self.connect_timeout].contains(&Some(Duration::ZERO)) {
+            return Err(Error::Invalid("a timeout is zero, so every call would fail".to_owned()));
+        }
 
-        let authorization = self.token_file.as_deref().map(read_authorization).transpose()?;
+        let authorization = self.credential.as_ref().map(Credential::header).transpose()?;
         let security = self.ca_file.as_deref().map(read_security).transpose()?;
 
         let mut endpoints = Vec::new();
         for address in &addresses {
             let endpoint = parse_endpoint(address, security.as_ref()).map_err(Error::Invalid)?;
-            if authorization.is_some() && !endpoint.is_tls() && !is_local(&endpoint) {
-                return Err(Error::Invalid(format!(
-                    "the token would be sent to {endpoint} unencrypted. Pass the cluster's CA \
-                     certificate to `ca_file`, and use https"
-                )));
+            if let Some(credential) = &self.credential {
+                credential.check_transport(&endpoint)?;
             }
             endpoints.push(endpoint);
         }
-        Ok(Options { authorization, ..Options::new(endpoints) })
+
+        let mut options = Options { authorization, ..Options::new(endpoints) };
+        if let Some(timeout) = self.timeout {
+            options.command_timeout = options.command_timeout.clamp(timeout / 2, timeout);
+        }
+        options.dial_timeout = self.connect_timeout.unwrap_or(options.dial_timeout);
+        Ok(options)
+    }
+}
+
+impl Credential {
+    /// Returns the value of the `Authorization` header.
+    fn header(&self) -> Result<String, Error> {
+        match self {
+            Credential::TokenFile(path) => read_token(path).map_err(|reason| {
+                Error::Invalid(format!("cannot use the token file {}: {reason}", path.display()))
+            }),
+            Credential::Token(token) => bearer(token.expose())
+                .map_err(|reason| Error::Invalid(format!("cannot use the token: {reason}"))),
+            Credential::Password { user, .. } if user.is_empty() || user.contains(':') => Err(
+                Error::Invalid(format!("{user:?} is empty or has a colon, so it cannot log in")),
+            ),
+            Credential::Password { user, password } => {
+                let pair = format!("{user}:{}", password.expose());
+                Ok(format!("Basic {}", BASE64_STANDARD.encode(pair)))
+            }
+        }
+    }
+
+    /// A cluster with static flags may have users and no TLS, so a password can use plain HTTP on
+    /// request.
+    fn check_transport(&self, endpoint: &Endpoint) -> Result<(), Error> {
+        let is_password = matches!(self, Credential::Password { .. });
+        let is_requested = is_password && endpoint.to_string().contains("://");
+        if endpoint.is_tls() || is_local(endpoint) || is_requested {
+            return Ok(());
+        }
+
+        let (secret, alternative) = if is_password {
+            ("password", "or put http:// before the address")
+        } else {
+            ("token", "and use https")
+        };
+        Err(Error::Invalid(format!(
+            "the {secret} would be sent to {endpoint} unencrypted. Pass the cluster's CA \
+             certificate to `ca_file`, {alternative}"
+        )))
     }
 }
 
@@ -181,22 +243,18 @@ fn parse_endpoint(address: &str, security: Option<&Arc<Security>>) -> Result<End
 }
 
 /// Returns the `Authorization` header for the token in a file.
-fn read_authorization(path: &Path) -> Result<String, Error> {
-    let invalid = |reason: &dyn ToString| {
-        let path = path.display();
-        Error::Invalid(format!("cannot use the token file {path}: {}", reason.to_string()))
-    };
+fn read_token(path: &Path) -> Result<String, String> {
+    let bytes = input::read_settings_file(path).map_err(|error| error.to_string())?;
+    bearer(&input::decode_text(&bytes).map_err(|error| error.to_string())?)
+}
 
-    let bytes = input::read_settings_file(path).map_err(|error| invalid(&error))?;
-    let text = input::decode_text(&bytes).map_err(|error| invalid(&error))?;
-    let token = input::unquote(&text);
-
+fn bearer(text: &str) -> Result<String, String> {
+    let token = input::unquote(text);
     let is_one_word = token.bytes().all(|byte| byte.is_ascii_graphic());
     if !is_one_word || !token.contains('.') || token.contains("://") {
-        return Err(invalid(
-            &"it does not contain NAME.SECRET. Create it with `solder access new NAME \
-              --token-file FILE`",
-        ));
+        return Err("it does not contain NAME.SECRET. Create it with `solder access new NAME \
+                    --token-file FILE`"
+            .to_owned());
     }
     Ok(format!("Bearer {token}"))
 }
@@ -207,60 +265,4 @@ fn read_security(path: &Path) -> Result<Arc<Security>, Error> {
     let authorities = read_certificates(path).map_err(|error| invalid(error.to_string()))?;
     let security = Security::new(&Trust::Authorities(authorities), None, None).map_err(invalid)?;
     Ok(Arc::new(security))
-}
-
-/// Returns true for loopback and for a unix socket.
-fn is_local(endpoint: &Endpoint) -> bool {
-    let name = endpoint.name();
-    name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
-/// Returns one usable endpoint for each member, except the member that has responded.
-async fn other_boards(client: &Client, mut list: KnownMembersResponse) -> Vec<Endpoint> {
-    let header = list.header.unwrap_or_default();
-    list.members.retain(|member| member.id != header.member_id);
-    list.members.sort_by_key(|member| member.is_learner);
-
-    let mut endpoints = Vec::new();
-    for member in list.members.iter().take(LEARNED_ENDPOINTS_MAX) {
-        for url in &member.client_urls {
-            if let Some(endpoint) = usable_endpoint(client, url, header.cluster_id).await {
-                endpoints.push(endpoint);
-                break;
-            }
-        }
-    }
-    endpoints.retain(|endpoint| !is_given(client, endpoint));
-    endpoints
-}
-
-fn is_given(client: &Client, endpoint: &Endpoint) -> bool {
-    client.options().endpoints.iter().any(|given| given.host() == endpoint.host())
-}
-
-/// Applies the rules in the module's header to a member's URL.
-async fn usable_endpoint(client: &Client, url: &str, cluster_id: u64) -> Option<Endpoint> {
-    let given = client.current_endpoint();
-    let mut endpoint: Endpoint = url.parse().ok()?;
-    if endpoint.is_tls() != given.is_tls() {
-        return None;
-    }
-    if let Some(security) = given.shared_security() {
-        endpoint = endpoint.secured(&security);
-    }
-
-    if !is_local(&endpoint) {
-        return (endpoint.is_tls() || !is_local(given)).then_some(endpoint);
-    }
-    if !is_local(given) {
-        return None;
-    }
-
-    let mut options = client.with_short_timeout().for_endpoint(&endpoint).options().clone();
-    // Without TLS, nothing has shown yet that this server may see the token.
-    if !endpoint.is_tls() {
-        options.authorization = None;
-    }
-    let header = Client::new(options).known_members().await.ok()?.header?;
-    (header.cluster_id == cluster_id).then_some(endpoint)
 }

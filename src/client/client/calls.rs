@@ -1,4 +1,5 @@
-//! The typed methods of `Client`, one for each API call.
+//! A method of `Client` for each API call. Solder's commands and released programs use them. They
+//! are hidden, because they would bury the methods that most programs need.
 //!
 //! Most are shorthand for `Client::call`, so macros generate them from lines of the form
 //! `method: RequestType;`. The request type determines the path and the response type.
@@ -16,6 +17,7 @@ macro_rules! methods_with_request {
         impl Client {
             $(
                 $(#[$doc])*
+                #[doc(hidden)]
                 pub async fn $name(&self, request: &rpc::$Request) -> CallResult<rpc::$Request> {
                     self.call(request).await
                 }
@@ -30,6 +32,7 @@ macro_rules! methods_without_request {
         impl Client {
             $(
                 $(#[$doc])*
+                #[doc(hidden)]
                 pub async fn $name(&self) -> CallResult<rpc::$Request> {
                     self.call(&rpc::$Request::default()).await
                 }
@@ -113,11 +116,12 @@ methods_without_request! {
 
 impl Client {
     /// Makes the member with this ID generate a new key. Solder extension.
+    #[doc(hidden)]
     pub async fn member_renew_key_of(&self, id: u64) -> CallResult<rpc::MemberRenewKeyOfRequest> {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await
     }
 
-    /// Streams a snapshot as `SnapshotResponse` messages. The last one holds the SHA-256 of the
+    /// Streams a backup as [`SnapshotResponse`](rpc::SnapshotResponse) messages. The last one holds the SHA-256 of the
     /// preceding data.
     pub async fn snapshot(&self) -> Result<Stream> {
         self.snapshot_with_invitations(b"").await
@@ -125,6 +129,7 @@ impl Client {
 
     /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller
     /// has the CA key.
+    #[doc(hidden)]
     pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Result<Stream> {
         let request = rpc::FullSnapshotRequest { authority: authority.into() };
         self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await

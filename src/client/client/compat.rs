@@ -8,6 +8,7 @@ use crate::rpc::{self, Call, Condition};
 
 /// These methods keep the message types of version 0.1. New fields would break programs that name
 /// every field.
+#[doc(hidden)]
 impl Client {
     pub async fn member_list(
         &self,

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -21,8 +22,9 @@ use solder_common::signal::within;
 
 use super::body::{Framing, Progress};
 use super::head::{ProtocolError, ResponseHead};
+use super::response::parse_error_response;
 use super::transport::{Socket, Transport};
-use super::{ClientError, Endpoint, Security};
+use super::{ClientError, Endpoint, ErrorClass, Fault, Security};
 use crate::rpc::Kind;
 
 /// The size of the read buffer on the stack. It holds the data of one full TLS record.
@@ -77,9 +79,11 @@ impl Request<'_> {
 
 /// An open connection, and the state of the response that is being read from it.
 pub(super) struct Connection {
-    pub(super) endpoint: Endpoint,
+    pub(super) endpoint: Arc<Endpoint>,
     /// The `Retry-After` header of the last response, if it had one.
-    pub(super) retry_after_s: Option<u32>,
+    retry_after_s: Option<u32>,
+    /// The `Solder-Error` header of the last response, if it had one.
+    error_class: Option<ErrorClass>,
     /// The server's timeline of the last request, if the response had a `Solder-Trace` header.
     pub(super) trace: Option<String>,
     /// The `Location` header of the last response, if it had one.
@@ -98,7 +102,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects to the endpoint. `timeout` includes name resolution and the TLS handshake.
     pub(super) async fn open(
-        endpoint: &Endpoint,
+        endpoint: &Arc<Endpoint>,
         timeout: Duration,
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
@@ -110,6 +114,7 @@ impl Connection {
         Ok(Connection {
             endpoint: endpoint.clone(),
             retry_after_s: None,
+            error_class: None,
             trace: None,
             location: None,
             transport,
@@ -136,6 +141,15 @@ impl Connection {
         }
     }
 
+    /// The error for the last response, which had this status and body.
+    pub(super) fn refused(&self, status: u16, body: &[u8]) -> Fault {
+        let error = parse_error_response(status, self.retry_after_s, body);
+        match self.error_class {
+            Some(class) => Fault { error, class },
+            None => error.into(),
+        }
+    }
+
     /// Sends a request, reads the head of its response, and returns the status code. `read_chunk`
     /// reads the body.
     pub(super) async fn send(&mut self, request: &Request<'_>) -> io::Result<u16> {
@@ -145,6 +159,7 @@ impl Connection {
         self.framing = head.framing;
         self.is_reusable = head.is_reusable;
         self.retry_after_s = head.retry_after_s;
+        self.error_class = head.error_class;
         self.trace = head.trace;
         self.location = head.location;
         Ok(head.status)

@@ -25,6 +25,7 @@ impl Client {
     /// member's local list.
     ///
     /// The flag is true for the local list, which may be stale.
+    #[doc(hidden)]
     pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
         // This client fails if there is no leader, instead of waiting for an election.
         let linearizable = MemberListRequest { linearizable: true };
@@ -45,8 +46,8 @@ impl Client {
         }
     }
 
-    /// Returns the conditions that the first reachable member knows of. For etcd and for early
-    /// 0.2.0 or earlier, derives them from the status.
+    /// Returns the cluster's problems, as far as the first reachable board knows them. For etcd and
+    /// for early 0.2.0 or earlier, derives them from the status.
     pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
         match self.call(&ConditionsRequest {}).await {
             Ok(response) => Ok(response.conditions),
@@ -77,8 +78,8 @@ impl Client {
     /// Asks all endpoints for their conditions, in parallel.
     async fn reports(&self) -> Vec<Report> {
         let mut queries = Vec::new();
-        for (index, endpoint) in self.options().endpoints.iter().enumerate() {
-            let client = self.with_short_timeout().for_endpoint(endpoint);
+        for (index, endpoint) in self.current_options().endpoints.into_iter().enumerate() {
+            let client = self.with_short_timeout().for_endpoint(&endpoint);
             queries.push(Box::pin(async move {
                 let conditions = client.conditions().await;
                 (index, Report { endpoint: endpoint.to_string(), conditions })
@@ -97,7 +98,7 @@ impl Client {
     /// Returns a client with a short timeout, for calls that a member serves locally.
     pub(super) fn with_short_timeout(&self) -> Client {
         let command_timeout = STATUS_TIMEOUT.min(self.options().command_timeout);
-        Client::new(Options { command_timeout, ..self.options().clone() })
+        Client::new(Options { command_timeout, ..self.current_options() })
     }
 }
 

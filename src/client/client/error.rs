@@ -7,8 +7,8 @@ use std::fmt;
 
 use solder_common::types::AuthError;
 
-use super::ErrorKind;
-use super::error_kind::is_overload;
+use super::transport::ANOTHER_CA;
+use super::{ErrorClass, ErrorKind};
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,10 @@ pub enum Error {
     /// An address, a file or an argument cannot be used. Nothing was changed.
     Invalid(String),
     /// A key or value was requested as text, but is not UTF-8.
-    NotText { key: String },
+    NotText {
+        /// The key, with its other bytes escaped.
+        key: String,
+    },
     /// The lease has expired or was revoked, and its keys were deleted.
     LeaseLost,
     /// The lock was deleted, or could not be renewed in time.
@@ -69,7 +72,9 @@ impl From<ClientError> for Error {
 /// `ClientError` keeps etcd's wording, which does not name the likely cause of an outage.
 fn explain(error: &ClientError) -> String {
     let problem = match error {
-        ClientError::DeadlineExceeded => "the cluster did not respond in time",
+        ClientError::DeadlineExceeded => {
+            "the cluster did not respond in time, and a write may still take effect"
+        }
         _ if error.kind() == ErrorKind::NoLeader => "the cluster has no leader",
         _ => return error.to_string(),
     };
@@ -77,10 +82,20 @@ fn explain(error: &ClientError) -> String {
 }
 
 impl Error {
-    /// Returns true if the cluster was unavailable or busy, so that a later attempt may succeed. A write
-    /// that fails this way may still have taken effect.
+    /// Returns true if the cluster was unavailable or busy, so that a later attempt may succeed.
+    /// Check [`may_have_applied`](Error::may_have_applied) before you repeat a write.
     pub fn is_transient(&self) -> bool {
         matches!(self, Error::Request(error) if error.is_temporary())
+    }
+
+    /// For a failed write or device command, returns true if it may have taken effect, or may still
+    /// do so. False means that it was not applied, and never will be.
+    pub fn may_have_applied(&self) -> bool {
+        match self {
+            Error::OutcomeUnknown(_) => true,
+            Error::Request(error) => ErrorClass::of(error) == ErrorClass::Unconfirmed,
+            _ => false,
+        }
     }
 
     /// Returns true if the credential is missing or no longer valid, or lacks a permission.
@@ -99,12 +114,19 @@ impl Error {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
     /// The server returned an error, with a gRPC code and etcd's message.
-    Refused { code: u32, message: String },
+    Refused {
+        /// The gRPC code, such as [`ClientError::NOT_FOUND`].
+        code: u32,
+        /// The error for people.
+        message: String,
+    },
     /// No endpoint accepted a connection, so nothing was sent. Lists each endpoint with its error.
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
     Broken {
+        /// The address of the board.
         endpoint: String,
+        /// What has happened, for people.
         what: String,
         /// True if a write was in flight. It may have taken effect, or may still do so.
         unknown: bool,
@@ -112,7 +134,10 @@ pub enum ClientError {
     /// No response in time. A write may have taken effect, or may still do so.
     DeadlineExceeded,
     /// The response is larger than the limit.
-    TooLarge { bytes_max: usize },
+    TooLarge {
+        /// The limit.
+        bytes_max: usize,
+    },
 }
 
 impl fmt::Display for ClientError {
@@ -172,6 +197,12 @@ impl ClientError {
     pub(super) const INVALID_ARGUMENT: u32 = 3;
     pub(super) const FAILED_PRECONDITION: u32 = 9;
     pub(super) const UNAUTHENTICATED: u32 = 16;
+    const CANCELED: u32 = 1;
+    const INTERNAL: u32 = 13;
+
+    /// The codes that a server can return for a request that has taken effect.
+    pub(super) const INDEFINITE_CODES: [u32; 5] =
+        [Self::CANCELED, Self::UNKNOWN, Self::DEADLINE_EXCEEDED, Self::INTERNAL, Self::UNAVAILABLE];
 
     /// The cause of the error, where its variant and code are not specific enough.
     #[doc(hidden)]
@@ -188,11 +219,16 @@ impl ClientError {
         }
     }
 
-    /// Like `is_transient`, but also true if the member is too busy. That must not end a watch or a
-    /// lease, which retry after a pause.
+    /// Returns true if waiting may help. Unlike `is_transient`, that includes a member that is busy
+    /// or has given up, and excludes a cluster that has been replaced by one with another CA.
     pub(super) fn is_temporary(&self) -> bool {
-        self.is_transient()
-            || matches!(self, ClientError::Refused { message, .. } if is_overload(message))
+        match self {
+            ClientError::Unreachable(attempts) => {
+                !attempts.iter().any(|(_, reason)| reason == ANOTHER_CA)
+            }
+            ClientError::Refused { code: ClientError::DEADLINE_EXCEEDED, .. } => true,
+            _ => self.is_transient() || ErrorClass::of(self) == ErrorClass::Unavailable,
+        }
     }
 
     /// Returns true if a retry at another member may succeed.

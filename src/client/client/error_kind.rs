@@ -1,8 +1,7 @@
 //! Classifies error messages, so that no other code has to look at them.
 //!
-//! etcd's API has too few codes to tell errors apart: a timeout and a missing leader are both
-//! UNAVAILABLE. The fields of `ClientError` are a stable API and hold only text, so the kind is
-//! derived from that text.
+//! Most kinds are etcd's fixed messages, which are part of its protocol. Whether a request is
+//! repeated depends on them only if the server does not name the error's class (see `fault`).
 
 use solder_common::types::{AuthError, Error};
 
@@ -188,9 +187,11 @@ impl ErrorKind {
     }
 }
 
-/// Returns whether a server has rejected a request because it is too busy.
-pub(super) fn is_overload(message: &str) -> bool {
-    message.starts_with(&Error::TooManyRequests.to_string())
+/// Returns whether a server has rejected a request because it cannot serve any for now.
+pub(super) fn is_unavailable(message: &str) -> bool {
+    let errors = [Error::NoLeader, Error::NotReady, Error::IsLearner, Error::TooManyRequests];
+    errors.iter().any(|error| message.starts_with(&error.to_string()))
+        || message.ends_with("too many connections")
 }
 
 fn fixed_errors() -> impl Iterator<Item = (Error, ErrorKind)> {

@@ -2,13 +2,15 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
-use futures_lite::stream::{self, Boxed, StreamExt as _};
+use futures_lite::Stream;
 use solder_common::types::{AuthError, KeyRange};
 
 use super::error::Result;
-use super::{Client, ClientError, Entry, Error, ErrorKind, FollowStep, Follower};
+use super::events::{EventSource, Events};
+use super::{Client, ClientError, Entry, Error, ErrorKind, FollowStep, Follower, Health};
 use crate::rpc::{EventType, WatchCreateRequest};
 
 /// What [`Follow::next`] reports.
@@ -30,15 +32,11 @@ pub enum Change {
 /// has discarded the changes in the meantime, it reports each key that differs or was deleted.
 /// After a restore from a backup, it reports all keys again. So a program that applies every
 /// [`Change`] always ends up with the cluster's values.
+///
+/// It is also a [`Stream`], which ends after an error. All followers of a client share one
+/// connection.
 #[must_use = "nothing is read until `next` is called"]
-pub struct Follow {
-    /// The stream keeps a request in progress when `next` is canceled. Otherwise a `select!` with a
-    /// short timer would never let a request finish. The mutex only makes this type `Sync`.
-    steps: Mutex<Boxed<Result<FollowStep>>>,
-    /// The changes of the last step that were not returned yet.
-    ready: VecDeque<Change>,
-    failure: Option<ClientError>,
-}
+pub struct Follow(Events<Change>);
 
 impl fmt::Debug for Follow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,13 +45,16 @@ impl fmt::Debug for Follow {
 }
 
 impl Follow {
-    pub(super) fn new(client: &Client, KeyRange { key, range_end }: KeyRange) -> Follow {
-        let request = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
-        let steps = stream::unfold(Follower::new(client, request), |mut follower| async {
-            let step = follower.next().await;
-            Some((step, follower))
-        });
-        Follow { steps: Mutex::new(steps.boxed()), ready: VecDeque::new(), failure: None }
+    pub(super) fn new(client: &Client, range: KeyRange, health: Health) -> Follow {
+        let request = WatchCreateRequest {
+            key: range.key,
+            range_end: range.range_end,
+            // Otherwise a watch of quiet keys would resume at a revision that is long compacted.
+            progress_notify: true,
+            ..WatchCreateRequest::default()
+        };
+        let follower = Follower::new(client, request).reporting_to(&health);
+        Follow(Events::new(Changes { follower, ready: VecDeque::new(), failure: None }, health))
     }
 
     /// Waits for the next change, however long the cluster is unavailable. Cancel-safe, so it can
@@ -62,6 +63,32 @@ impl Follow {
     /// Fails only if retrying cannot help, for example because the token was revoked. Every later
     /// call then returns the same error.
     pub async fn next(&mut self) -> Result<Change, Error> {
+        self.0.next().await
+    }
+
+    /// Tells whether `next` waits for a change, or for the end of an outage.
+    pub fn health(&self) -> Health {
+        self.0.health.clone()
+    }
+}
+
+impl Stream for Follow {
+    type Item = Result<Change, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next(context)
+    }
+}
+
+struct Changes {
+    follower: Follower,
+    /// The changes of the last step that were not returned yet.
+    ready: VecDeque<Change>,
+    failure: Option<ClientError>,
+}
+
+impl EventSource<Change> for Changes {
+    async fn next(&mut self) -> Result<Change, Error> {
         loop {
             if let Some(change) = self.ready.pop_front() {
                 return Ok(change);
@@ -70,12 +97,13 @@ impl Follow {
                 return Err(error.clone().into());
             }
 
-            let steps = self.steps.get_mut().unwrap_or_else(PoisonError::into_inner);
-            let step = steps.next().await.expect("the stream never ends");
+            let step = self.follower.next().await;
             self.failure = step.and_then(|step| self.queue(step)).err();
         }
     }
+}
 
+impl Changes {
     fn queue(&mut self, step: FollowStep) -> Result<()> {
         match step {
             FollowStep::Watched(response)
@@ -100,7 +128,7 @@ impl Follow {
 }
 
 /// The error for a watch that the server has canceled. A cancellation has no code of its own.
-fn canceled(reason: String) -> ClientError {
+pub(super) fn canceled(reason: String) -> ClientError {
     let code = match ErrorKind::of_message(&reason) {
         ErrorKind::Auth(AuthError::Denied) => ClientError::PERMISSION_DENIED,
         _ => ClientError::UNKNOWN,

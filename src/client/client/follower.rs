@@ -15,18 +15,15 @@ use std::mem;
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_common::types::{Backoff, Bytes, KeyRange};
+use solder_common::types::{Backoff, Bytes};
 
+use super::cursor::Pager;
 use super::error::Result;
-use super::{Client, ClientError, Seen, Watch, is_retryable};
+use super::{Client, ClientError, Health, Seen, Watch};
 use crate::rpc::{
     Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
     WatchResponse,
 };
-
-/// The number of keys per page. This many values of the maximum size fit into a small board's
-/// memory.
-const PAGE_KEYS: i64 = 8;
 
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 
@@ -52,6 +49,7 @@ pub struct Follower {
     request: WatchCreateRequest,
     /// Called once each time the connection is lost.
     on_disconnect: fn(&ClientError),
+    health: Health,
     is_local_first: bool,
     reported: ReportedKeys,
     /// The steps that the last read has produced.
@@ -60,15 +58,15 @@ pub struct Follower {
 }
 
 enum Phase {
-    Reading(Scan),
+    Reading(Box<Scan>),
     Watching(Box<Watch<'static>>),
 }
 
 /// The progress of reading all keys.
-#[derive(Default)]
 struct Scan {
-    /// The header of the first page, and the key at which the next page starts.
-    position: Option<(ResponseHeader, Bytes)>,
+    pager: Pager,
+    /// The header of the first page.
+    header: Option<ResponseHeader>,
     /// Keys that still exist move here from `Follower::reported`, page by page.
     found: ReportedKeys,
     /// Lets the watch detect that its server lacks what was read, as after a restore.
@@ -80,14 +78,19 @@ struct Scan {
 impl Follower {
     pub fn new(client: &Client, request: WatchCreateRequest) -> Follower {
         Follower {
-            client: client.clone(),
-            request,
-            on_disconnect: |error| log::debug!("following keys: {error}"),
+            client: client.with_mode(|mode| mode.allows_slow_link = true),
+            on_disconnect: |_| {},
+            health: Health::quiet(),
             is_local_first: false,
             reported: ReportedKeys::new(),
             ready: VecDeque::new(),
-            phase: Phase::Reading(Scan::default()),
+            phase: Phase::Reading(Scan::new(&request)),
+            request,
         }
+    }
+
+    pub(super) fn reporting_to(self, health: &Health) -> Follower {
+        Follower { health: health.clone(), ..self }
     }
 
     /// Calls `on_disconnect` at the start of each outage.
@@ -116,14 +119,19 @@ impl Follower {
 
             match &mut self.phase {
                 Phase::Reading(scan) => {
-                    let request = scan.next_request(&self.request);
+                    let Some(request) = scan.pager.next_request().cloned() else {
+                        self.finish_scan();
+                        continue;
+                    };
                     match read(&self.client, request, self.is_local_first).await {
                         Ok(page) => self.handle_page(page),
-                        Err(error) if is_retryable(&error) || error.is_temporary() => {
-                            let pause = scan.restart(&mut self.reported, || {
+                        Err(ClientError::TooLarge { .. }) if scan.pager.shrink() => {}
+                        Err(error) if error.is_temporary() || is_revision_missing(&error) => {
+                            if scan.backoff.is_none() {
                                 (self.on_disconnect)(&error);
-                            });
-                            Timer::after(pause).await;
+                            }
+                            self.health.fail(error);
+                            Timer::after(scan.restart(&self.request, &mut self.reported)).await;
                         }
                         Err(error) => return Err(error),
                     }
@@ -136,47 +144,42 @@ impl Follower {
         }
     }
 
-    /// Queues the keys of a page that differ. After the last page, starts the watch.
+    /// Queues the keys of a page that differ.
     fn handle_page(&mut self, page: RangeResponse) {
         let Phase::Reading(scan) = &mut self.phase else { return };
+        scan.pager.advance(&page);
         scan.seen.note(page.header.as_ref(), page.kvs.iter());
-        let header = match scan.position.take() {
-            Some((first_header, _)) => first_header,
-            None => page.header.unwrap_or_default(),
-        };
-        let next_key = page.kvs.last().filter(|_| page.more).map(|kv| KeyRange::key_after(&kv.key));
+        let header = scan.header.get_or_insert(page.header.unwrap_or_default());
 
         for kv in page.kvs {
             let before = self.reported.remove(&kv.key);
             scan.found.insert(kv.key.clone(), kv.mod_revision);
             if before != Some(kv.mod_revision) {
-                self.ready.push_back(difference(&header, EventType::Put, kv));
+                self.ready.push_back(difference(header, EventType::Put, kv));
             }
         }
-
-        match next_key {
-            Some(key) => scan.position = Some((header, key)),
-            None => {
-                let scan = mem::take(scan);
-                self.finish_scan(scan, &header);
-            }
-        }
+        self.health.succeed();
     }
 
-    fn finish_scan(&mut self, scan: Scan, header: &ResponseHeader) {
+    /// Queues the deleted keys, and starts the watch.
+    fn finish_scan(&mut self) {
+        let Phase::Reading(scan) = &mut self.phase else { return };
+        let header = scan.header.take().unwrap_or_default();
+
         // The keys that are left in `reported` were not found, so they have been deleted.
-        for key in mem::replace(&mut self.reported, scan.found).into_keys() {
+        for key in mem::replace(&mut self.reported, mem::take(&mut scan.found)).into_keys() {
             let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
-            self.ready.push_back(difference(header, EventType::Delete, kv));
+            self.ready.push_back(difference(&header, EventType::Delete, kv));
         }
         self.ready.push_back(FollowStep::Synced);
 
         let request =
             WatchCreateRequest { start_revision: header.revision + 1, ..self.request.clone() };
         let watch = Watch::new(Cow::Owned(self.client.clone()), request)
-            .after(scan.seen)
+            .after(mem::take(&mut scan.seen))
             .retry_from_start(self.on_disconnect)
-            .detect_stalls(!self.is_local_first);
+            .reporting_to(&self.health)
+            .shared(!self.is_local_first);
         self.phase = Phase::Watching(Box::new(watch));
     }
 
@@ -189,7 +192,7 @@ impl Follower {
                 for revision in self.reported.values_mut() {
                     *revision = 0;
                 }
-                self.phase = Phase::Reading(Scan::default());
+                self.phase = Phase::Reading(Scan::new(&self.request));
                 return Ok(FollowStep::HistoryChanged(error));
             }
             Err(error) => return Err(error),
@@ -203,44 +206,54 @@ impl Follower {
             };
         }
         if response.canceled {
-            self.phase = Phase::Reading(Scan::default());
+            self.phase = Phase::Reading(Scan::new(&self.request));
         }
         Ok(FollowStep::Watched(response))
     }
 }
 
 impl Scan {
-    fn next_request(&self, watch: &WatchCreateRequest) -> RangeRequest {
-        let (revision, key) = match &self.position {
-            Some((header, key)) => (header.revision, key.clone()),
-            None => (0, watch.key.clone()),
-        };
-        let range_end = watch.range_end.clone();
-        RangeRequest { key, range_end, revision, limit: PAGE_KEYS, ..RangeRequest::default() }
+    fn new(watch: &WatchCreateRequest) -> Box<Scan> {
+        Box::new(Scan {
+            pager: first_page(watch),
+            header: None,
+            found: ReportedKeys::new(),
+            seen: Seen::default(),
+            backoff: None,
+        })
     }
 
     /// Starts again at the first page, because the revision may have been compacted, or the next
     /// endpoint may not have it yet. Returns how long to wait first.
-    fn restart(
-        &mut self,
-        reported: &mut ReportedKeys,
-        on_first_failure: impl FnOnce(),
-    ) -> Duration {
+    fn restart(&mut self, watch: &WatchCreateRequest, reported: &mut ReportedKeys) -> Duration {
         // Remember what this attempt has found, so that no key is reported twice.
         reported.append(&mut self.found);
-        self.position = None;
+        self.pager = first_page(watch);
+        self.header = None;
 
-        if self.backoff.is_none() {
-            on_first_failure();
-        }
         self.backoff.get_or_insert(RECONNECT).next_pause()
     }
 }
 
-/// Tries a linearizable read. If `accepts_stale`, falls back to a serializable read.
-async fn read(client: &Client, range: RangeRequest, accepts_stale: bool) -> Result<RangeResponse> {
+fn first_page(watch: &WatchCreateRequest) -> Pager {
+    let (key, range_end) = (watch.key.clone(), watch.range_end.clone());
+    Pager::new(RangeRequest { key, range_end, ..RangeRequest::default() })
+}
+
+/// Returns true if the revision of the first page is compacted, or the board does not have it yet.
+fn is_revision_missing(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { code: ClientError::OUT_OF_RANGE, .. })
+}
+
+/// Makes a linearizable read. If `is_local_first`, falls back to a serializable read.
+async fn read(client: &Client, range: RangeRequest, is_local_first: bool) -> Result<RangeResponse> {
+    if !is_local_first {
+        let reader = client.requiring_leader();
+        return client.read_in_turn(async move { reader.range(&range).await }).await;
+    }
+
     match client.range(&range).await {
-        Err(error) if accepts_stale && error.is_transient() => {
+        Err(error) if error.is_transient() => {
             client.range(&RangeRequest { serializable: true, ..range }).await
         }
         response => response,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::error::Result;
-use super::{Client, ClientError, Endpoint, Stream, Turn, Watch};
+use super::{Client, ClientError, Device, Endpoint, Stream, Turn, Watch};
 
 #[doc(hidden)]
 impl Client {
@@ -29,6 +29,18 @@ impl Client {
 
     pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream> {
         self.stream_requiring_leader(path, body).await
+    }
+}
+
+#[doc(hidden)]
+impl Device {
+    pub async fn send(
+        &self,
+        method: &str,
+        parameters: &[(&str, &str)],
+        extra_time: Duration,
+    ) -> Result<String> {
+        self.request(method, parameters, extra_time).await.map_err(|fault| fault.error)
     }
 }
 

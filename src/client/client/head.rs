@@ -8,8 +8,8 @@ use httparse::{EMPTY_HEADER, Header, Response, Status};
 use solder_common::input::chunked::ChunkedDecoder;
 use solder_common::secret::SecretUrl;
 
-use super::TRACE_HEADER;
 use super::body::Framing;
+use super::{ErrorClass, TRACE_HEADER};
 
 /// Limits the memory that a server can make the client use for a head that never ends.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -24,6 +24,7 @@ pub(super) struct ResponseHead {
     pub(super) length_bytes: usize,
     pub(super) status: u16,
     pub(super) retry_after_s: Option<u32>,
+    pub(super) error_class: Option<ErrorClass>,
     /// The server's timeline of the request, from the `Solder-Trace` header.
     pub(super) trace: Option<String>,
     pub(super) location: Option<SecretUrl>,
@@ -86,6 +87,7 @@ impl ResponseHead {
         // The date form of `Retry-After` is ignored, because a board's clock may not be set.
         let retry_after_s =
             header_value(headers, "retry-after").and_then(|seconds| seconds.parse().ok());
+        let error_class = header_value(headers, ErrorClass::HEADER).and_then(ErrorClass::parse);
         let trace = header_value(headers, TRACE_HEADER).map(str::to_owned);
         let location = header_value(headers, "location").map(SecretUrl::from);
 
@@ -93,6 +95,7 @@ impl ResponseHead {
             length_bytes,
             status,
             retry_after_s,
+            error_class,
             trace,
             location,
             framing,

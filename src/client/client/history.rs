@@ -18,7 +18,7 @@ use crate::rpc::{KeyValue, RangeRequest, ResponseHeader};
 
 /// A fingerprint of the history that a client has seen, used to detect a restored or replaced
 /// cluster.
-#[derive(Default)]
+#[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Seen {
     /// 0 until the first response header has been seen.
@@ -80,7 +80,7 @@ impl Seen {
 }
 
 /// Identifies the value that a key had at one revision.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Sample {
     key: Bytes,
     mod_revision: i64,

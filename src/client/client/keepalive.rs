@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 
-use super::{Client, ClientError, within};
+use super::{Client, ClientError, Health, within};
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.
@@ -24,12 +24,14 @@ pub struct KeepAlive<'a> {
     expires_at: Option<Instant>,
     /// When the next renewal is due. `None` means immediately.
     renew_at: Option<Instant>,
+    health: Health,
 }
 
 impl Client {
     /// Prepares to renew a lease. Nothing is sent until `next` or `once` is called.
+    #[doc(hidden)]
     pub fn keep_alive(&self, lease: i64) -> KeepAlive<'_> {
-        KeepAlive { client: self, lease, expires_at: None, renew_at: None }
+        KeepAlive { client: self, lease, expires_at: None, renew_at: None, health: Health::quiet() }
     }
 }
 
@@ -40,10 +42,17 @@ impl<'a> KeepAlive<'a> {
         lease: i64,
         requested: Instant,
         ttl: Duration,
+        health: &Health,
     ) -> Self {
-        let mut keep_alive = client.keep_alive(lease);
+        let mut keep_alive = KeepAlive { health: health.clone(), ..client.keep_alive(lease) };
         keep_alive.record_renewal(requested, ttl);
         keep_alive
+    }
+
+    /// Makes `next` ask the cluster again, although the TTL has passed without a response.
+    pub(super) fn forget_expiry(&mut self) {
+        self.expires_at = None;
+        self.renew_at = None;
     }
 
     fn record_renewal(&mut self, requested: Instant, ttl: Duration) {
@@ -74,11 +83,13 @@ impl<'a> KeepAlive<'a> {
                 Ok(response) => {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs());
                     self.record_renewal(requested, ttl);
+                    self.health.succeed();
                     return Ok(Some(response));
                 }
                 Err(error) => error,
             };
 
+            self.health.fail(error.clone());
             if !error.is_temporary() {
                 return Err(error);
             }
@@ -87,7 +98,6 @@ impl<'a> KeepAlive<'a> {
                 return Ok(None);
             }
 
-            log::debug!("keep-alive: {error}");
             self.client.fail_over(failovers);
             Timer::after(RETRY_DELAY).await;
         }
@@ -114,6 +124,6 @@ impl<'a> KeepAlive<'a> {
         };
 
         let options = self.client.options();
-        within(options.command_timeout + options.dial_timeout, exchange).await
+        within(options.command_timeout.saturating_add(options.dial_timeout), exchange).await
     }
 }

@@ -2,12 +2,10 @@
 
 use solder_common::types::KeyRange;
 
+use super::cursor::Pager;
 use super::error::Result;
-use super::{Client, ClientError, Entry, Error, Follow, Lease, Lock, RangeCursor, equal};
-use crate::rpc::{
-    Compare, CompareOperand, CompareTarget, DeleteRangeRequest, Kind, PutRequest, RangeRequest,
-    RequestOp, TxnRequest,
-};
+use super::{Client, ClientError, Entry, Error, Follow, Health, Lease, Lock, Transaction};
+use crate::rpc::{DeleteRangeRequest, PutRequest, RangeRequest};
 
 /// How often a paged read starts if its revision keeps being compacted.
 const PREFIX_ATTEMPTS_MAX: u32 = 3;
@@ -24,7 +22,8 @@ pub struct Kv {
 impl Client {
     /// Reads, writes and follows keys.
     pub fn kv(&self) -> Kv {
-        Kv { client: self.clone() }
+        // A board without a leader then rejects a request, so that it can go to another board.
+        Kv { client: self.requiring_leader() }
     }
 }
 
@@ -43,7 +42,7 @@ impl Kv {
 
         let mut attempts = 1;
         loop {
-            match self.client.retrying(Kind::Read, || self.read_pages(request.clone())).await {
+            match self.read_pages(request.clone()).await {
                 Err(ClientError::Refused { code: ClientError::OUT_OF_RANGE, .. })
                     if attempts < PREFIX_ATTEMPTS_MAX =>
                 {
@@ -55,18 +54,33 @@ impl Kv {
     }
 
     async fn read_pages(&self, request: RangeRequest) -> Result<Vec<Entry>> {
-        let mut cursor = RangeCursor::new(&self.client, request);
+        let mut pager = Pager::new(request);
         let mut entries = Vec::new();
-        while let Some(kv) = cursor.next().await? {
-            entries.push(Entry(kv));
+
+        while let Some(request) = pager.next_request() {
+            let page = match self.client.call_retrying(request).await {
+                Err(ClientError::TooLarge { .. }) if pager.shrink() => continue,
+                page => page?,
+            };
+            pager.advance(&page);
+            entries.extend(page.kvs.into_iter().map(Entry));
         }
         Ok(entries)
     }
 
     /// Writes a key.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.client.call_retrying(&put_request(key, value)).await?;
-        Ok(())
+        self.put_returning_revision(key, value).await.map(drop)
+    }
+
+    /// Writes a key, and returns its new [revision](Entry::revision).
+    pub async fn put_returning_revision(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<i64, Error> {
+        let response = self.client.call_retrying(&put_request(key, value)).await?;
+        Ok(response.header.unwrap_or_default().revision)
     }
 
     /// Writes a key that is deleted when `lease` ends.
@@ -77,11 +91,8 @@ impl Kv {
         lease: &Lease,
     ) -> Result<(), Error> {
         let request = PutRequest { lease: lease.id(), ..put_request(key, value) };
-        match self.client.call_retrying(&request).await {
-            Ok(_) => Ok(()),
-            Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) => Err(Error::LeaseLost),
-            Err(error) => Err(error.into()),
-        }
+        self.client.call_retrying(&request).await.map_err(write_error)?;
+        Ok(())
     }
 
     /// Writes a key only if it does not exist. Returns whether it was written.
@@ -90,9 +101,8 @@ impl Kv {
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Result<bool, Error> {
-        let put = put_request(key, value);
-        let is_absent = equal(&put.key, CompareTarget::Create, CompareOperand::CreateRevision(0));
-        self.put_if(is_absent, put).await
+        let transaction = self.transaction().if_absent(&key).put(key, value);
+        Ok(transaction.commit().await?.is_some())
     }
 
     /// Writes a key only if it exists and has the value `expected`. Returns whether it was written.
@@ -102,9 +112,22 @@ impl Kv {
         expected: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Result<bool, Error> {
-        let put = put_request(key, value);
-        let expected = CompareOperand::Value(expected.as_ref().into());
-        self.put_if(equal(&put.key, CompareTarget::Value, expected), put).await
+        let transaction = self.transaction().if_value(&key, expected).put(key, value);
+        Ok(transaction.commit().await?.is_some())
+    }
+
+    /// Writes a key only if it still has this [revision](Entry::revision). Revision 0 means that the
+    /// key does not exist. Returns the new revision, or `None` if the key was not written.
+    ///
+    /// Unlike [`compare_and_swap`](Kv::compare_and_swap), this also notices a key that was changed
+    /// and changed back.
+    pub async fn put_if_revision(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        revision: i64,
+    ) -> Result<Option<i64>, Error> {
+        self.transaction().if_revision(&key, revision).put(key, value).commit().await
     }
 
     /// Writes a key only if the cluster confirms that `lock` is still held. Otherwise fails with
@@ -115,38 +138,58 @@ impl Kv {
         value: impl AsRef<[u8]>,
         lock: &Lock,
     ) -> Result<(), Error> {
-        let created = CompareOperand::CreateRevision(lock.revision());
-        let is_held = equal(&lock.key().into(), CompareTarget::Create, created);
-        let was_written = self.put_if(is_held, put_request(key, value)).await?;
-        if was_written { Ok(()) } else { Err(Error::LockLost) }
+        let revision = self.transaction().if_locked(lock).put(key, value).commit().await?;
+        revision.map(drop).ok_or(Error::LockLost)
     }
 
-    async fn put_if(&self, condition: Compare, put: PutRequest) -> Result<bool, Error> {
-        let request = TxnRequest {
-            compare: vec![condition],
-            success: vec![RequestOp::Put(put)],
-            failure: Vec::new(),
-        };
-        Ok(self.client.call_retrying(&request).await?.succeeded)
+    /// Starts a transaction, which changes several keys at once, or none of them.
+    pub fn transaction(&self) -> Transaction {
+        Transaction::new(self.client.clone())
     }
 
     /// Deletes a key. Returns whether it existed.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let request = DeleteRangeRequest { key: key.as_ref().into(), ..Default::default() };
-        Ok(self.client.call_retrying(&request).await?.deleted > 0)
+        Ok(self.delete_range(KeyRange::single(key.as_ref())).await? > 0)
+    }
+
+    /// Deletes all keys that start with `prefix`, and returns their number. An empty prefix is
+    /// rejected, because it would delete all keys.
+    pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
+        if prefix.as_ref().is_empty() {
+            return Err(Error::Invalid("the prefix is empty. Nothing was deleted".to_owned()));
+        }
+        self.delete_range(KeyRange::prefix(prefix.as_ref())).await
+    }
+
+    async fn delete_range(&self, KeyRange { key, range_end }: KeyRange) -> Result<u64, Error> {
+        let request = DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() };
+        Ok(self.client.call_retrying(&request).await?.deleted.unsigned_abs())
     }
 
     /// Follows a key: its current value, if it exists, and then each change.
     pub fn follow(&self, key: impl AsRef<[u8]>) -> Follow {
-        Follow::new(&self.client, KeyRange::single(key.as_ref()))
+        self.follow_range(KeyRange::single(key.as_ref()))
     }
 
     /// Follows all keys that start with `prefix`: their current values, and then each change.
     pub fn follow_prefix(&self, prefix: impl AsRef<[u8]>) -> Follow {
-        Follow::new(&self.client, KeyRange::prefix(prefix.as_ref()))
+        self.follow_range(KeyRange::prefix(prefix.as_ref()))
+    }
+
+    fn follow_range(&self, range: KeyRange) -> Follow {
+        let health = Health::new(format!("following {}", range.key.escape_ascii()));
+        Follow::new(&self.client, range, health)
     }
 }
 
-fn put_request(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutRequest {
+pub(super) fn put_request(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutRequest {
     PutRequest { key: key.as_ref().into(), value: value.as_ref().into(), ..PutRequest::default() }
+}
+
+/// The only thing that a write can fail to find is its lease.
+pub(super) fn write_error(error: ClientError) -> Error {
+    match error {
+        ClientError::Refused { code: ClientError::NOT_FOUND, .. } => Error::LeaseLost,
+        error => error.into(),
+    }
 }

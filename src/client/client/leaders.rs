@@ -1,45 +1,45 @@
-//! Observes the leader of an election, and fails over to another endpoint if the stream breaks.
+//! Observes the leader of an election.
 //!
 //! These are the elections that applications hold through the API, not Raft's. The leader is the
-//! candidate with the oldest key under the election's name.
+//! candidate with the oldest key under the election's name. As in `turn`, only keys with a lease are
+//! candidates, so this cannot use etcd's call for observing.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
 
-use async_io::Timer;
-use solder_common::types::Bytes;
+use solder_common::types::{Bytes, KeyRange};
 
-use super::{Client, ClientError, Stream};
-use crate::rpc::{self, LeaderRequest, LeaderResponse, StreamCall};
-
-/// The delay before trying another endpoint.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+use super::follow::canceled;
+use super::{Client, ClientError, FollowStep, Follower};
+use crate::rpc::{
+    KeyValue, LeaderResponse, RangeRequest, ResponseHeader, WatchCreateRequest, WatchResponse,
+};
 
 /// The successive leaders of an election. `Client::leaders` creates it.
 pub struct Leaders<'a> {
     client: &'a Client,
-    /// The encoded `LeaderRequest`, which is sent again on each reconnect.
-    request: Vec<u8>,
-    stream: Option<Stream>,
-    /// True once an endpoint has accepted the request. Until then, errors are returned instead of
-    /// retried.
-    is_established: bool,
-    /// The leader that was returned last, to skip duplicates after a reconnect.
-    last_leader: Option<LeaderVersion>,
-}
-
-/// Identifies a leader, and the value that it has published.
-#[derive(PartialEq)]
-struct LeaderVersion {
-    key: Bytes,
-    mod_revision: i64,
+    range: KeyRange,
+    /// `None` until an endpoint has responded. Until then, errors are returned instead of retried.
+    follower: Option<Follower>,
+    candidates: BTreeMap<Bytes, KeyValue>,
+    /// The header of the last message.
+    header: Option<ResponseHeader>,
+    last_leader: Option<KeyValue>,
+    ready: VecDeque<LeaderResponse>,
 }
 
 impl Client {
     /// Observes the leaders of an election, starting with the current leader.
     #[doc(hidden)]
     pub fn leaders(&self, name: &[u8]) -> Leaders<'_> {
-        let request = rpc::encode(&LeaderRequest { name: name.into() });
-        Leaders { client: self, request, stream: None, is_established: false, last_leader: None }
+        Leaders {
+            client: self,
+            range: KeyRange::prefix(&[name, b"/"].concat()),
+            follower: None,
+            candidates: BTreeMap::new(),
+            header: None,
+            last_leader: None,
+            ready: VecDeque::new(),
+        }
     }
 }
 
@@ -47,60 +47,64 @@ impl Leaders<'_> {
     /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
-            // The failover count lets `fail_over` do nothing if a concurrent call has already
-            // failed over.
-            let failovers = self.client.failover_count();
-            let response = match self.receive().await {
-                Ok(response) => response,
-                Err(error) => {
-                    self.prepare_retry(error, failovers).await?;
-                    continue;
-                }
-            };
-            self.is_established = true;
-
-            let leader = response
-                .kv
-                .as_ref()
-                .map(|kv| LeaderVersion { key: kv.key.clone(), mod_revision: kv.mod_revision });
-            if self.last_leader != leader {
-                self.last_leader = leader;
+            if let Some(response) = self.ready.pop_front() {
                 return Ok(response);
+            }
+            let Some(follower) = &mut self.follower else {
+                self.follower = Some(self.start().await?);
+                continue;
+            };
+
+            match follower.next().await? {
+                FollowStep::Watched(response)
+                    if response.canceled && response.compact_revision == 0 =>
+                {
+                    return Err(canceled(response.cancel_reason));
+                }
+                FollowStep::Watched(response) => self.apply(response, true),
+                FollowStep::Read(response) => self.apply(response, false),
+                FollowStep::Synced => self.queue_leader(),
+                FollowStep::HistoryChanged(_) => {}
             }
         }
     }
 
-    /// Fails over to the next endpoint and waits, or returns `error` if it should not be retried.
-    async fn prepare_retry(
-        &mut self,
-        error: ClientError,
-        failovers: u64,
-    ) -> Result<(), ClientError> {
-        // A server sends nothing while the election has no leader, so it may have accepted the
-        // request before the connection broke.
-        if matches!(error, ClientError::Broken { .. }) {
-            self.is_established = true;
-        }
-        if !self.is_established || !error.is_transient() {
-            return Err(error);
-        }
+    async fn start(&self) -> Result<Follower, ClientError> {
+        let KeyRange { key, range_end } = self.range.clone();
+        let watch = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
 
-        log::debug!("election: {error}");
-        self.stream = None;
-        self.client.fail_over(failovers);
-        Timer::after(RETRY_DELAY).await;
-        Ok(())
+        let KeyRange { key, range_end } = self.range.clone();
+        let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+        self.client.range(&count).await?;
+        Ok(Follower::new(self.client, watch))
     }
 
-    /// Reads one message, connecting first if needed.
-    async fn receive(&mut self) -> Result<LeaderResponse, ClientError> {
-        if self.stream.is_none() {
-            let path = <LeaderRequest as StreamCall>::TARGET.path;
-            // This stream ends if the member loses its Raft leader, so that the client fails over.
-            self.stream = Some(self.client.stream_requiring_leader(path, &self.request).await?);
-        }
+    /// While the keys are being read, the candidates are incomplete, so the oldest need not lead.
+    fn apply(&mut self, response: WatchResponse, is_synced: bool) {
+        self.header = response.header;
 
-        let stream = self.stream.as_mut().expect("it was just opened");
-        stream.next_or_fail("the stream ended").await
+        let mut changes = response.events.into_iter().filter_map(|event| event.kv).peekable();
+        while let Some(kv) = changes.next() {
+            let ends_revision =
+                changes.peek().is_none_or(|next| next.mod_revision != kv.mod_revision);
+            // The event of a deletion has no lease either.
+            match kv.lease {
+                0 => self.candidates.remove(&kv.key),
+                _ => self.candidates.insert(kv.key.clone(), kv),
+            };
+
+            if is_synced && ends_revision {
+                self.queue_leader();
+            }
+        }
+    }
+
+    fn queue_leader(&mut self) {
+        let leader = self.candidates.values().min_by_key(|kv| kv.create_revision);
+        if leader.is_some() && leader != self.last_leader.as_ref() {
+            self.last_leader = leader.cloned();
+            self.ready
+                .push_back(LeaderResponse { header: self.header.clone(), kv: leader.cloned() });
+        }
     }
 }

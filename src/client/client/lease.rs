@@ -14,7 +14,7 @@ use solder_common::input::ceil_seconds;
 
 use super::error::Result;
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Error, KeepAlive, background, within};
+use super::{Client, ClientError, Error, Health, KeepAlive, background, within};
 use crate::rpc::{Kind, LeaseGrantRequest, LeaseRevokeRequest};
 
 /// Keeps keys alive for as long as this program runs. [`Client::lease`] creates it.
@@ -27,6 +27,7 @@ pub struct Lease {
     id: i64,
     ttl: Duration,
     loss: Arc<OnceCell<Error>>,
+    health: Health,
     /// `None` once the lease was revoked.
     renewal: Option<Task<()>>,
 }
@@ -43,19 +44,26 @@ impl Client {
         let request = LeaseGrantRequest { ttl: ttl_seconds(ttl)?, id: 0 };
         let requested = Instant::now();
         // This is as safe to repeat as a read, because an unused lease expires without any effect.
-        let granted = self.retrying(Kind::Read, || self.lease_grant(&request)).await?;
+        let grant = |client: Client| {
+            let request = &request;
+            async move { client.requiring_leader().lease_grant(request).await }
+        };
+        let granted = self.retrying(Kind::Read, grant).await.map_err(|fault| fault.error)?;
         let id = granted.id;
         let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
 
         let loss = Arc::new(OnceCell::new());
+        let health = Health::new(format!("renewing lease {id:x}"));
         let renewal = background::spawn({
-            let client = self.clone();
-            let loss = loss.clone();
+            let (client, loss, health) = (self.clone(), loss.clone(), health.clone());
             async move {
-                loss.get_or_init(|| renew(&client, id, requested, ttl)).await;
+                let keep_alive = KeepAlive::granted(&client, id, requested, ttl, &health);
+                let error = renew(&client, keep_alive).await;
+                health.fail(error.clone());
+                let _ = loss.set(error).await;
             }
         });
-        Ok(Lease { client: self.clone(), id, ttl, loss, renewal: Some(renewal) })
+        Ok(Lease { client: self.clone(), id, ttl, loss, health, renewal: Some(renewal) })
     }
 }
 
@@ -74,9 +82,15 @@ impl Lease {
         self.loss.wait().await.clone()
     }
 
-    /// Revokes the lease, and waits until its keys are deleted.
+    /// Tells whether the renewals succeed.
+    pub fn health(&self) -> Health {
+        self.health.clone()
+    }
+
+    /// Revokes the lease, and waits until its keys are deleted. If that times out, the attempts
+    /// continue in the background.
     pub async fn revoke(mut self) -> Result<(), Error> {
-        revoke(&self.client, self.id, self.ttl).await?;
+        within(self.client.timeout, revoke(&self.client, self.id, self.ttl)).await?;
         self.renewal = None;
         Ok(())
     }
@@ -100,19 +114,17 @@ pub(super) fn ttl_seconds(ttl: Duration) -> Result<i64, Error> {
     Ok(ceil_seconds(ttl))
 }
 
-/// Renews a lease that was requested at `requested`, and returns why that has ended.
-async fn renew(client: &Client, id: i64, requested: Instant, ttl: Duration) -> Error {
-    let mut keep_alive = KeepAlive::granted(client, id, requested, ttl);
+/// Renews a lease, and returns why that has ended.
+async fn renew(client: &Client, mut keep_alive: KeepAlive<'_>) -> Error {
     loop {
         let failovers = client.failover_count();
         match keep_alive.next().await {
             Ok(Some(_)) => {}
             // The TTL may have passed without a response. Only the cluster knows whether the lease
             // still exists.
-            Ok(None) if keep_alive.ends().is_some() => keep_alive = client.keep_alive(id),
+            Ok(None) if keep_alive.ends().is_some() => keep_alive.forget_expiry(),
             Ok(None) => return Error::LeaseLost,
             Err(error) if error.is_temporary() => {
-                log::debug!("renewing lease {id:x}: {error}");
                 client.fail_over(failovers);
                 Timer::after(RETRY_DELAY).await;
             }
@@ -127,7 +139,7 @@ pub(super) async fn revoke(client: &Client, id: i64, ttl: Duration) -> Result<()
     within(ttl, async {
         loop {
             let failovers = client.failover_count();
-            match client.lease_revoke(&request).await {
+            match client.requiring_leader().lease_revoke(&request).await {
                 Ok(_) => return Ok(()),
                 // The lease has expired, or an earlier attempt revoked it.
                 Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) => return Ok(()),

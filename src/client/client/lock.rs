@@ -12,13 +12,13 @@ use async_channel::{Receiver, Sender, bounded};
 use async_io::Timer;
 use async_lock::OnceCell;
 use futures_lite::future::or;
-use solder_common::signal::returning;
+use solder_common::signal::{self, returning};
 use solder_common::types::Bytes;
 
 use super::error::Result;
 use super::lease::ttl_seconds;
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Error, Turn, background};
+use super::{Client, ClientError, Error, Health, Turn, background, within};
 use crate::rpc::KeyValue;
 
 /// A lock that only one client holds at a time. [`Client::lock`] acquires it.
@@ -28,8 +28,9 @@ use crate::rpc::KeyValue;
 /// client gets the lock after its TTL.
 #[must_use = "dropping a lock releases it"]
 pub struct Lock {
-    key: Bytes,
-    revision: i64,
+    key: KeyValue,
+    /// How long `unlock` waits.
+    timeout: Duration,
     status: Arc<Status>,
     /// Nothing is sent. The task waits for the channel to close.
     handle: Sender<()>,
@@ -37,19 +38,19 @@ pub struct Lock {
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Lock({})", self.key.escape_ascii())
+        write!(f, "Lock({})", self.key().escape_ascii())
     }
 }
 
 /// What the task tells the handle.
-#[derive(Default)]
 struct Status {
-    /// The lock's key, or why it cannot be acquired.
-    acquired: OnceCell<Result<KeyValue>>,
+    /// The lock's key, or why it cannot be acquired. `None`: another client holds it.
+    acquired: OnceCell<Result<Option<KeyValue>>>,
     /// Until when the lock is certainly held, unless someone deletes it.
     held_until: Mutex<Option<Instant>>,
     loss: OnceCell<Error>,
     released: OnceCell<Result<()>>,
+    health: Health,
 }
 
 impl Client {
@@ -58,31 +59,66 @@ impl Client {
     ///
     /// `ttl` is how long the others wait if this program dies. It is also about the longest outage
     /// that the holder survives. Ten seconds suit most programs.
+    ///
+    /// Keys under `name/` that have a lease count as holders, so keep other leased keys elsewhere.
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
-        if name.as_ref().is_empty() {
+        let waits = true;
+        let lock = self.start_lock(name.as_ref(), ttl, waits)?;
+        Ok(lock.acquired().await?.expect("a task that waits does not give up"))
+    }
+
+    /// Like [`lock`](Client::lock), but returns `None` if another client holds the lock or waits
+    /// for it. During an outage, it fails as other calls do.
+    pub async fn try_lock(
+        &self,
+        name: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Option<Lock>, Error> {
+        let waits = false;
+        let lock = self.start_lock(name.as_ref(), ttl, waits)?;
+        let health = lock.health();
+
+        let result = signal::within(self.timeout, lock.acquired()).await;
+        result.ok_or_else(|| health.error().unwrap_or(ClientError::DeadlineExceeded.into()))?
+    }
+
+    /// Returns a handle that has no key yet.
+    fn start_lock(&self, name: &[u8], ttl: Duration, waits: bool) -> Result<Lock, Error> {
+        if name.is_empty() {
             return Err(Error::Invalid("the name of the lock is empty".to_owned()));
         }
 
         let (handle, dropped) = bounded(1);
-        let status = Arc::new(Status::default());
+        let status = Arc::new(Status {
+            acquired: OnceCell::new(),
+            held_until: Mutex::default(),
+            loss: OnceCell::new(),
+            released: OnceCell::new(),
+            health: Health::new(format!("the lock {}", name.escape_ascii())),
+        });
         let task = LockTask {
-            client: self.clone(),
-            name: name.as_ref().into(),
+            client: self.requiring_leader(),
+            name: name.into(),
             ttl_s: ttl_seconds(ttl)?,
+            waits,
             status: status.clone(),
             dropped,
         };
         background::spawn(task.run()).detach();
 
-        let held = status.acquired.wait().await.clone()?;
-        Ok(Lock { key: held.key, revision: held.create_revision, status, handle })
+        Ok(Lock { key: KeyValue::default(), timeout: self.timeout, status, handle })
     }
 }
 
 impl Lock {
+    async fn acquired(self) -> Result<Option<Lock>, Error> {
+        let key = self.status.acquired.wait().await.clone()?;
+        Ok(key.map(|key| Lock { key, ..self }))
+    }
+
     /// The key that represents this holder: the lock's name, a slash and a lease ID.
     pub fn key(&self) -> &[u8] {
-        &self.key
+        &self.key.key
     }
 
     /// The fencing revision, which is higher for each new holder.
@@ -91,7 +127,11 @@ impl Lock {
     /// with each write to another store, and let that store reject a lower number than it has seen.
     /// For keys, use [`Kv::put_if_locked`](super::Kv::put_if_locked).
     pub fn revision(&self) -> i64 {
-        self.revision
+        self.key.create_revision
+    }
+
+    pub(super) fn lease(&self) -> i64 {
+        self.key.lease
     }
 
     /// Returns false once the lock is lost, as [`lost`](Lock::lost) defines it.
@@ -110,11 +150,17 @@ impl Lock {
         self.status.loss.wait().await.clone()
     }
 
+    /// Tells whether the renewals succeed. If they keep failing, the lock is [lost](Lock::lost).
+    pub fn health(&self) -> Health {
+        self.status.health.clone()
+    }
+
     /// Releases the lock, and waits until the cluster confirms that. Call this before the program
     /// exits, so that the next client need not wait for the TTL.
     pub async fn unlock(self) -> Result<(), Error> {
         drop(self.handle);
-        Ok(self.status.released.wait().await.clone()?)
+        let released = async { self.status.released.wait().await.clone() };
+        Ok(within(self.timeout, released).await?)
     }
 }
 
@@ -129,6 +175,8 @@ struct LockTask {
     client: Client,
     name: Bytes,
     ttl_s: i64,
+    /// If false, the task gives up when another client holds the lock.
+    waits: bool,
     status: Arc<Status>,
     dropped: Receiver<()>,
 }
@@ -140,7 +188,7 @@ impl LockTask {
             match self.queue_once().await {
                 Ok(()) => return,
                 Err(error) if error.is_temporary() || is_expired(&error) => {
-                    log::debug!("waiting for {}: {error}", self.name.escape_ascii());
+                    self.status.health.fail(error);
                     self.client.fail_over(failovers);
                     Timer::after(RETRY_DELAY).await;
                 }
@@ -152,21 +200,25 @@ impl LockTask {
         }
     }
 
-    /// Queues with a new lease, and returns when the handle is dropped. Fails only if the lock was
-    /// not acquired.
+    /// Queues with a new lease, and returns when the handle is dropped or the task gives up. Fails
+    /// only if the lock was not acquired.
     async fn queue_once(&self) -> Result<()> {
         let turn = self.client.turn(&self.name, Bytes::new(), self.ttl_s).await?;
+        let turn = turn.reporting_to(&self.status.health);
 
-        let failed = async { Some(or(turn.lost(), self.hold(&turn)).await) };
-        let failure = or(returning(self.dropped.recv(), None), failed).await;
-        if let Some(error) = failure {
-            if !self.status.acquired.is_initialized() {
-                // The key may still be in the queue, ahead of the key of the next attempt.
-                let _ = turn.end().await;
-                return Err(error);
-            }
+        let lost = async { Err(turn.lost().await) };
+        let ended = or(returning(self.dropped.recv(), Ok(())), or(lost, self.hold(&turn))).await;
+        if !self.status.acquired.is_initialized() {
+            // The key may still be in the queue, ahead of the key of the next attempt.
+            let _ = turn.end().await;
+            ended?;
+            let _ = self.status.acquired.set(Ok(None)).await;
+            return Ok(());
+        }
 
+        if let Err(error) = ended {
             let loss = if is_expired(&error) { Error::LockLost } else { error.into() };
+            self.status.health.fail(loss.clone());
             let _ = self.status.loss.set(loss).await;
             // Releasing now would take away the time that the holder has left to stop.
             let _ = self.dropped.recv().await;
@@ -176,17 +228,19 @@ impl LockTask {
         Ok(())
     }
 
-    /// Waits for the lock and passes it to the handle. Returns when that fails, or when the key is
-    /// deleted.
-    async fn hold(&self, turn: &Turn<'_>) -> ClientError {
-        let held = match turn.wait().await {
-            Ok(mut response) => response.kvs.pop().unwrap_or_default(),
-            Err(error) => return error,
+    /// Gets the lock and passes it to the handle. Fails if it cannot, or when the key is deleted.
+    /// Succeeds only if the task does not wait, and another client holds the lock.
+    async fn hold(&self, turn: &Turn<'_>) -> Result<()> {
+        let response =
+            if self.waits { Some(turn.wait().await?) } else { turn.try_acquire().await? };
+        let Some(held) = response.and_then(|mut response| response.kvs.pop()) else {
+            return Ok(());
         };
         let key = held.key.clone();
 
         *self.status.held_until() = Some(turn.gives_up_at());
-        let _ = self.status.acquired.set(Ok(held)).await;
+        self.status.health.succeed();
+        let _ = self.status.acquired.set(Ok(Some(held))).await;
 
         let publish_renewals = async {
             loop {
@@ -194,7 +248,7 @@ impl LockTask {
                 *self.status.held_until() = Some(turn.gives_up_at());
             }
         };
-        or(turn.deleted(&key), publish_renewals).await
+        Err(or(turn.deleted(&key), publish_renewals).await)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sends a single HTTP request outside the v3 API, on a dedicated connection. Discovery services
 //! need this, because they use etcd's v2 protocol.
 
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -133,8 +134,18 @@ pub async fn send_plain_as(
     request: PlainRequest<'_>,
     timeout: Duration,
 ) -> Result<PlainAnswer, PlainError> {
+    send_plain_with(endpoint, authorization, &[], request, timeout).await
+}
+
+pub(super) async fn send_plain_with(
+    endpoint: &Endpoint,
+    authorization: Option<&str>,
+    headers: &[(&str, &str)],
+    request: PlainRequest<'_>,
+    timeout: Duration,
+) -> Result<PlainAnswer, PlainError> {
     let PlainRequest { method, path, content_type, body } = request;
-    let http_request = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
+    let http_request = Request { method, path, headers, content_type, body: body.as_bytes() };
 
     let exchange = fetch(endpoint, authorization, &http_request, timeout);
     with_timeout(timeout, exchange)
@@ -194,7 +205,7 @@ async fn send(
 ) -> Result<(u16, Connection), ExchangeError> {
     let time = timeout.min(KEEPALIVE_MAX);
     let keepalive = Keepalive { time, timeout: time };
-    let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
+    let mut connection = Connection::open(&Arc::new(endpoint.clone()), timeout, keepalive).await?;
     connection.authorization = authorization.map(str::to_owned);
     let status = connection.send(request).await?;
     Ok((status, connection))

@@ -16,6 +16,9 @@ const HTTP_UNAUTHORIZED: u16 = 401;
 const HTTP_FORBIDDEN: u16 = 403;
 const HTTP_TOO_MANY_REQUESTS: u16 = 429;
 
+/// The statuses with which a busy server or a proxy asks for another attempt.
+pub(super) const HTTP_TEMPORARY: [u16; 4] = [HTTP_TOO_MANY_REQUESTS, 502, 503, 504];
+
 /// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if
 /// present.
 pub(super) fn parse_error_response(
@@ -54,7 +57,9 @@ fn http_error(status: u16, retry_hint: Option<&str>, body: &[u8]) -> ClientError
         Some(hint) => format!("{HTTP_STATUS_PREFIX}{status} ({hint}): {}", text.trim()),
         None => format!("{HTTP_STATUS_PREFIX}{status}: {}", text.trim()),
     };
-    ClientError::Refused { code: ClientError::UNKNOWN, message }
+    let is_temporary = HTTP_TEMPORARY.contains(&status);
+    let code = if is_temporary { ClientError::UNAVAILABLE } else { ClientError::UNKNOWN };
+    ClientError::Refused { code, message }
 }
 
 /// Only the server knows how to fix missing permissions or too many wrong passwords, so these

@@ -1,6 +1,7 @@
 //! Reads a streaming response, which has one JSON document per line.
 
 use std::mem;
+use std::sync::Arc;
 
 use super::connection::Connection;
 use super::response::to_client_error;
@@ -49,6 +50,15 @@ impl Stream {
         &self.connection.endpoint
     }
 
+    pub(super) fn shared_endpoint(&self) -> &Arc<Endpoint> {
+        &self.connection.endpoint
+    }
+
+    /// How much of the next message has arrived.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Returns the next non-empty line. The last line may lack its newline.
     async fn read_line(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
         loop {
@@ -89,7 +99,7 @@ impl Stream {
         Some(line)
     }
 
-    fn broken(&self, what: impl ToString) -> ClientError {
+    pub(super) fn broken(&self, what: impl ToString) -> ClientError {
         self.connection.broken(what.to_string(), Kind::Read)
     }
 }

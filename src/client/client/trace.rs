@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use super::ClientError;
 use super::connection::Connection;
-use super::error::Result;
+use super::{ClientError, Fault};
 
 /// The header that requests a timeline, and that carries it in the response.
 pub const TRACE_HEADER: &str = "Solder-Trace";
@@ -31,7 +30,7 @@ pub(super) fn describe(
     path: &str,
     connection: &mut Connection,
     elapsed: Duration,
-    result: &Result<Vec<u8>>,
+    result: &Result<Vec<u8>, Fault>,
 ) -> String {
     let timeline = match take_timeline(connection) {
         Some(lines) => lines.join("\n"),
@@ -47,8 +46,8 @@ fn take_timeline(connection: &mut Connection) -> Option<Vec<String>> {
     serde_json::from_str(&json).ok()
 }
 
-fn missing_timeline_reason(result: &Result<Vec<u8>>) -> &'static str {
-    match result {
+fn missing_timeline_reason(result: &Result<Vec<u8>, Fault>) -> &'static str {
+    match result.as_ref().map_err(|fault| &fault.error) {
         Ok(_) => "this server cannot trace. It runs etcd or an older version of Solder",
         Err(ClientError::Refused { .. }) => {
             "this server cannot trace, or it rejected the credential"

@@ -16,6 +16,11 @@ use solder_common::tls::{ClientCertificate, Trust, UnknownBoard};
 
 use super::tls_stream::TlsStream;
 
+/// Why a connection to a server of another cluster fails.
+pub(super) const ANOTHER_CA: &str = "the server's certificate is from another CA, so this is a \
+                                     different server or cluster. After a recovery, log in with a \
+                                     new token";
+
 /// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
 pub struct Security {
     config: Arc<ClientConfig>,
@@ -119,10 +124,7 @@ fn explain_tls_error(error: io::Error) -> io::Error {
         // `BadSignature` means that a CA with the same name but a different key signed it.
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => {
-            "the server's certificate is from another CA, so this is a different server or \
-             cluster. After a recovery, log in with a new token"
-        }
+        )) => ANOTHER_CA,
         Some(rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
         )) => "the server's certificate has expired, or the local clock is wrong",

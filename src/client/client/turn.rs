@@ -7,6 +7,9 @@
 //!                                 +------+  watch it until it is deleted
 //! ```
 //!
+//! Unlike in etcd's recipe, a key without a lease is not part of the queue. It would never go away,
+//! and programs keep ordinary keys such as `pump/state` beside the lock `pump`.
+//!
 //! Every step can be retried at another endpoint, because the lease preserves the key and its
 //! position in the queue. `lost` renews the lease, so it detects a server that accepts connections
 //! but no longer responds. `wait` then switches to the endpoint that renewed the lease.
@@ -30,11 +33,11 @@ use solder_common::signal::{Signal, returning};
 use solder_common::types::{Bytes, KeyRange};
 
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, KeepAlive, lease};
+use super::{Client, ClientError, Health, KeepAlive, lease};
 use crate::rpc::{
-    Compare, CompareOperand, CompareResult, CompareTarget, EventType, FilterType,
-    LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp, SortOrder,
-    SortTarget, TxnRequest, WatchCreateRequest,
+    Compare, CompareOperand, CompareResult, CompareTarget, LeaseGrantRequest, PutRequest,
+    RangeRequest, RangeResponse, RequestOp, ResponseOp, SortOrder, SortTarget, TxnRequest,
+    WatchCreateRequest,
 };
 
 /// Builds a transaction condition that requires the `target` of `key` to equal `operand`.
@@ -50,6 +53,9 @@ pub fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Com
 
 /// The delay before a holder watches its key again, for example after an error.
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The most keys without a lease that one read skips. The read includes their values.
+const SKIPPED_KEYS_MAX: i64 = 64;
 
 /// A holder that cannot renew its lease gives up a tenth of the TTL early, so that it can stop
 /// before the next holder starts.
@@ -73,6 +79,7 @@ pub struct Turn<'a> {
     value: Bytes,
     /// Raised when the lease was renewed after a failover to another endpoint.
     failed_over: Signal,
+    health: Health,
 }
 
 /// A key that existed when it was read.
@@ -112,15 +119,21 @@ impl Client {
             key,
             value,
             failed_over: Signal::new(),
+            health: Health::quiet(),
         })
     }
 }
 
 impl Turn<'_> {
+    pub(super) fn reporting_to(self, health: &Health) -> Self {
+        Turn { health: health.clone(), ..self }
+    }
+
     /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired
     /// or was revoked, or is about to expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {
-        let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.requested, self.ttl);
+        let Turn { client, lease, requested, ttl, .. } = *self;
+        let mut keep_alive = KeepAlive::granted(client, lease, requested, ttl, &self.health);
         let mut last_failovers = self.client.failover_count();
 
         loop {
@@ -210,8 +223,8 @@ impl Turn<'_> {
                 Ok(Some(held)) => return Ok(held),
                 // The key was deleted, but the lease still exists. Queue again at the end.
                 Ok(None) => {}
-                Err(error) if error.is_transient() => {
-                    log::debug!("waiting for {}: {error}", self.key.escape_ascii());
+                Err(error) if error.is_temporary() => {
+                    self.health.fail(error);
                     self.client.fail_over(failovers);
                     Timer::after(RETRY_DELAY).await;
                 }
@@ -237,6 +250,8 @@ impl Turn<'_> {
         let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
         let response = self.client.range(&request).await?;
         match response.kvs.first() {
+            // Someone has overwritten the key, so later clients may have skipped it.
+            Some(kv) if kv.lease != self.lease => Err(expired()),
             Some(kv) if kv.create_revision == create_revision => Ok(Some(response)),
             _ => Ok(None),
         }
@@ -271,32 +286,45 @@ impl Turn<'_> {
     /// Finds the newest key in the queue that was created before `create_revision`.
     async fn predecessor(&self, create_revision: i64) -> Result<Option<FoundKey>, ClientError> {
         let KeyRange { key, range_end } = self.queue.clone();
-        let request = RangeRequest {
+        // With `keys_only`, etcd 3.7 omits the leases, so that no key would seem to hold the lock.
+        let mut request = RangeRequest {
             key,
             range_end,
             limit: 1,
             sort_order: SortOrder::Descend,
             sort_target: SortTarget::Create,
-            keys_only: true,
             max_create_revision: create_revision - 1,
             ..RangeRequest::default()
         };
-        let response = self.client.range(&request).await?;
 
-        let Some(kv) = response.kvs.into_iter().next() else { return Ok(None) };
-        let read_revision = response.header.map_or(0, |header| header.revision);
-        Ok(Some(FoundKey { key: kv.key, read_revision }))
+        loop {
+            let response = self.client.range(&request).await?;
+            let read_revision = response.header.map_or(0, |header| header.revision);
+            if let Some(kv) = response.kvs.iter().find(|kv| kv.lease != 0) {
+                return Ok(Some(FoundKey { key: kv.key.clone(), read_revision }));
+            }
+
+            // A contender's key is the only key that its revision creates, so this skips none. A
+            // maximum of 0 would mean no limit.
+            match response.kvs.last() {
+                Some(oldest) if response.more && oldest.create_revision > 1 => {
+                    request.max_create_revision = oldest.create_revision - 1;
+                    request.limit = (request.limit * 2).min(SKIPPED_KEYS_MAX);
+                }
+                _ => return Ok(None),
+            }
+        }
     }
 
-    /// Returns when the key is deleted, or when the watch can no longer tell. In both cases
-    /// the caller reads again.
+    /// Returns when the key is deleted or loses its lease, or when the watch can no longer tell. In
+    /// each case the caller reads again.
     async fn wait_for_delete(&self, found: FoundKey) -> Result<(), ClientError> {
-        let mut watch = self.client.watch(WatchCreateRequest {
+        let request = WatchCreateRequest {
             key: found.key,
             start_revision: found.read_revision + 1,
-            filters: vec![FilterType::NoPut],
             ..WatchCreateRequest::default()
-        });
+        };
+        let mut watch = self.client.watch(request).reporting_to(&self.health);
 
         loop {
             let response = match watch.next().await {
@@ -308,9 +336,11 @@ impl Turn<'_> {
                 Err(error) => return Err(error),
             };
 
-            let is_deleted = response.events.iter().any(|event| event.kind == EventType::Delete);
+            // The event of a deletion has no lease either.
+            let has_left =
+                response.events.iter().flat_map(|event| &event.kv).any(|kv| kv.lease == 0);
             // The watch is canceled if its history was compacted.
-            if response.canceled || is_deleted {
+            if response.canceled || has_left {
                 return Ok(());
             }
         }

@@ -11,25 +11,20 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use async_io::Timer;
-use futures_lite::future::or;
-use solder_common::types::Bytes;
 
+use super::shared_watch::Subscription;
 use super::watch_position::ResumePosition;
-use super::{Client, ClientError, Endpoint, ErrorKind, Seen, Stream, within};
+use super::{Client, ClientError, ErrorKind, Health, Seen, Stream};
 use crate::rpc;
 use crate::rpc::{
-    EventType, RangeRequest, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    WatchResponse,
+    EventType, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 
 /// The delay before the first reconnect. It doubles after each failure, up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
 
-/// How long a watch that detects stalls waits for a message before it checks its endpoint.
-const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-
-const ENDED: &str = "the watch ended";
+pub(super) const ENDED: &str = "the watch ended";
 
 /// A resumable watch. [`Client::watch`] creates it. Most programs use [`Follow`](super::Follow)
 /// instead.
@@ -37,7 +32,7 @@ pub struct Watch<'a> {
     client: Cow<'a, Client>,
     request: WatchCreateRequest,
     position: ResumePosition,
-    stream: Option<Stream>,
+    source: Option<Source>,
     /// True once an endpoint has responded, or from the start after `retry_from_start`. Until then,
     /// connection errors are returned instead of retried.
     is_established: bool,
@@ -45,15 +40,23 @@ pub struct Watch<'a> {
     on_disconnect: Option<fn(&ClientError)>,
     /// If true, send a progress request when the stream opens.
     wants_progress: bool,
-    /// If true, fail over when the endpoint stops responding but keeps the connection open.
-    detects_stalls: bool,
+    /// If true, use the client's shared stream.
+    is_shared: bool,
+    health: Health,
     retry_delay: Duration,
     /// A fingerprint of the history that the watch has received, to detect a restore.
     seen: Seen,
 }
 
+/// Where a watch gets its messages from.
+enum Source {
+    Own(Box<Stream>),
+    Shared(Subscription),
+}
+
 impl Client {
-    /// Watches for events from `start_revision`, or from now if it is zero.
+    /// Watches for events from `start_revision`, or from now if it is zero. Each watch has its own
+    /// connection. Prefer [`Kv::follow`](super::Kv::follow), unless you need past or raw events.
     pub fn watch(&self, request: WatchCreateRequest) -> Watch<'_> {
         Watch::new(Cow::Borrowed(self), request)
     }
@@ -66,19 +69,24 @@ impl<'a> Watch<'a> {
             client,
             position: ResumePosition::new(request.start_revision),
             request,
-            stream: None,
+            source: None,
             is_established: false,
             on_disconnect: None,
             wants_progress: false,
-            detects_stalls: false,
+            is_shared: false,
+            health: Health::quiet(),
             retry_delay: RETRY_DELAY,
             seen: Seen::default(),
         }
     }
 
-    /// TCP keepalive cannot detect a server whose process is stopped, or whose disk is stuck.
-    pub(super) fn detect_stalls(self, detects_stalls: bool) -> Watch<'a> {
-        Watch { detects_stalls, ..self }
+    /// A shared watch needs a start revision, and cannot request progress.
+    pub(super) fn shared(self, is_shared: bool) -> Watch<'a> {
+        Watch { is_shared, ..self }
+    }
+
+    pub(super) fn reporting_to(self, health: &Health) -> Watch<'a> {
+        Watch { health: health.clone(), ..self }
     }
 
     /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called
@@ -121,15 +129,18 @@ impl<'a> Watch<'a> {
     /// Reports a lost connection, fails over to the next endpoint, and waits before the next
     /// attempt.
     async fn prepare_retry(&mut self, error: &ClientError, failovers: u64) {
-        log::debug!("watch: {error}. Resuming at revision {}", self.position.revision);
+        self.health.fail(error.clone());
         // Every message resets the delay, so only the first failure finds it at its minimum.
         let is_new_outage = self.retry_delay == RETRY_DELAY;
         if is_new_outage && let Some(on_disconnect) = self.on_disconnect {
             on_disconnect(error);
         }
 
-        self.stream = None;
-        self.client.fail_over(failovers);
+        self.source = None;
+        // The shared stream fails over once for all its watches.
+        if !self.is_shared {
+            self.client.fail_over(failovers);
+        }
 
         Timer::after(self.retry_delay).await;
         self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
@@ -139,55 +150,57 @@ impl<'a> Watch<'a> {
     /// send a request on an open stream, so this reopens the stream at the same revision.
     pub fn request_progress(&mut self) {
         self.wants_progress = true;
-        self.stream = None;
+        self.source = None;
     }
 
     /// Reads one message, connecting first if needed. Returns `None` if it has nothing new for the
     /// caller.
     async fn attempt(&mut self) -> Result<Option<WatchResponse>, ClientError> {
-        if self.stream.is_none() {
-            self.connect().await?;
-        }
-
-        let stream = self.stream.as_mut().expect("it was just opened");
-        let response = if self.detects_stalls {
-            let endpoint = stream.endpoint().clone();
-            let stalled = async { Err(stalled(&self.client, &endpoint, &self.request.key).await) };
-            or(stream.next_or_fail(ENDED), stalled).await?
-        } else {
-            stream.next_or_fail(ENDED).await?
+        let response = match &mut self.source {
+            Some(Source::Own(stream)) => Some(stream.next_or_fail(ENDED).await?),
+            Some(Source::Shared(subscription)) => subscription.next().await?,
+            None => {
+                self.source = self.connect().await?;
+                self.wants_progress = false;
+                self.position.on_new_stream();
+                return Ok(None);
+            }
         };
-        self.retry_delay = RETRY_DELAY;
+        let Some(response) = response else {
+            self.source = None;
+            return Ok(None);
+        };
 
+        self.retry_delay = RETRY_DELAY;
+        self.health.succeed();
         self.handle_response(response)
     }
 
-    /// Opens a stream at the resume position, and checks that the history is unchanged.
-    async fn connect(&mut self) -> Result<(), ClientError> {
+    /// Starts to watch at the resume position, and checks that the history is unchanged. The check
+    /// uses the same endpoint, and fails immediately if that has no leader. Returns `None` if the
+    /// shared stream has just ended.
+    async fn connect(&self) -> Result<Option<Source>, ClientError> {
         let request =
             WatchCreateRequest { start_revision: self.position.revision, ..self.request.clone() };
+        let key = request.key.clone();
+
+        if self.is_shared {
+            let Some(subscription) = self.client.subscribe(request).await? else { return Ok(None) };
+            let board = self.client.at(&subscription.endpoint).requiring_leader();
+            let seen = self.seen.clone();
+            self.client.read_in_turn(async move { seen.verify(&board, &key).await }).await?;
+            return Ok(Some(Source::Shared(subscription)));
+        }
+
         let mut body = rpc::encode(&WatchRequest::Create(request));
         if self.wants_progress {
             rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
         }
         // This stream ends if the member loses its leader, so that the watch can fail over.
-        let open = self.client.stream_requiring_leader(WatchRequest::TARGET.path, &body);
-        let stream = if self.detects_stalls {
-            let options = self.client.options();
-            within(options.dial_timeout + options.command_timeout, open).await?
-        } else {
-            open.await?
-        };
-
-        // Check the history at the same endpoint, with reads that fail immediately if it has no
-        // leader.
-        let endpoint_client = self.client.for_endpoint(stream.endpoint()).failing_without_leader();
-        self.seen.verify(&endpoint_client, &self.request.key).await?;
-
-        self.stream = Some(stream);
-        self.wants_progress = false;
-        self.position.on_new_stream();
-        Ok(())
+        let stream = self.client.stream_requiring_leader(WatchRequest::TARGET.path, &body).await?;
+        let board = self.client.for_endpoint(stream.endpoint()).requiring_leader();
+        self.seen.verify(&board, &key).await?;
+        Ok(Some(Source::Own(Box::new(stream))))
     }
 
     /// Records a message, and returns the part of it that is new to the caller.
@@ -201,13 +214,7 @@ impl<'a> Watch<'a> {
             self.is_established = true;
         }
 
-        // Another member may have a leader, so turn this cancellation into a transient error.
-        let has_no_leader = response.canceled
-            && ErrorKind::of_cancel_reason(&response.cancel_reason) == ErrorKind::NoLeader;
-        if has_no_leader {
-            let message = response.cancel_reason;
-            return Err(ClientError::Refused { code: ClientError::UNAVAILABLE, message });
-        }
+        check_leader(&response)?;
 
         let puts = response.events.iter().filter(|event| event.kind == EventType::Put);
         let values = puts.filter_map(|event| event.kv.as_ref());
@@ -226,22 +233,15 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Returns when `endpoint` no longer responds, or when another call has failed over from it.
-/// `readable_key` is any key that the client may read.
-async fn stalled(client: &Client, endpoint: &Endpoint, readable_key: &Bytes) -> ClientError {
-    let probe = RangeRequest {
-        key: readable_key.clone(),
-        count_only: true,
-        serializable: true,
-        ..RangeRequest::default()
-    };
-
-    loop {
-        Timer::after(PROBE_INTERVAL).await;
-        match client.range(&probe).await {
-            Err(error) if error.is_transient() => return error,
-            _ if client.current_endpoint() != endpoint => return ClientError::DeadlineExceeded,
-            _ => {}
-        }
+/// Turns a cancellation for lack of a leader into a transient error, because another member may have
+/// a leader.
+pub(super) fn check_leader(response: &WatchResponse) -> Result<(), ClientError> {
+    let reason = &response.cancel_reason;
+    if response.canceled && ErrorKind::of_cancel_reason(reason) == ErrorKind::NoLeader {
+        return Err(ClientError::Refused {
+            code: ClientError::UNAVAILABLE,
+            message: reason.clone(),
+        });
     }
+    Ok(())
 }

@@ -178,6 +178,11 @@ impl<'a> Exchange<'a> {
         self.connection.closed().await;
     }
 
+    /// Returns true if the request has waited for this server, and its client has hung up since.
+    pub fn is_abandoned(&self) -> bool {
+        self.connection.socket.has_given_up()
+    }
+
     /// Returns true if the server is shutting down and only finishes requests that are in flight.
     pub fn is_stopping(&self) -> bool {
         self.connection.shared.is_stopping()

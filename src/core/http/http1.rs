@@ -221,7 +221,9 @@ impl Connection {
 
     /// Sends a response whose body is one line, and closes the connection.
     async fn close_with(&self, status: u16, content_type: &str, line: &[u8]) {
-        let headers = &[("X-Content-Type-Options", "nosniff")];
+        // The client's `ErrorClass`. No handler has seen the request.
+        let class = if status == 503 { "unavailable" } else { "rejected" };
+        let headers = &[("X-Content-Type-Options", "nosniff"), ("Solder-Error", class)];
         let mut out = self.shared.pool.take();
         response::write_error(&mut out, &ResponseHead { status, content_type, headers }, line);
         let sent = self.send(&mut [IoSlice::new(&out)]).await;

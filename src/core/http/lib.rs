@@ -24,6 +24,7 @@ mod body;
 mod connection;
 mod exchange;
 mod guard;
+mod hang_up;
 mod head;
 mod http1;
 #[cfg(feature = "grpc")]

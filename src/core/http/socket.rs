@@ -26,8 +26,8 @@ use solder_base::budget::BudgetPermit;
 use solder_base::tls::Revocations;
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
-use super::socket_owner;
 use super::tls::{HandshakeWorker, RECORD_BYTES, TlsSession};
+use super::{hang_up, socket_owner};
 
 /// After this many reads in a row, a connection waits for the next poll of all sockets. Otherwise a
 /// client that always has more input would keep the main thread to itself.
@@ -220,6 +220,10 @@ impl ClientSocket {
             session.close(self.stream.get_ref());
         }
         let _ = net::shutdown(&self.stream, Shutdown::Write);
+    }
+
+    pub(super) fn has_given_up(&self) -> bool {
+        hang_up::has_given_up(&self.stream)
     }
 
     /// Returns once there may be something to read.

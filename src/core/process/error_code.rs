@@ -148,7 +148,9 @@ impl ErrorCode {
             ErrorKind::HttpStatus(401) => ErrorCode::LoginRequired,
             ErrorKind::HttpStatus(404 | 405 | 501) => ErrorCode::Unsupported,
             ErrorKind::CommonNameRejected => ErrorCode::Certificate,
-            ErrorKind::Timeout | ErrorKind::TransferTimeout => ErrorCode::OutcomeUnknown,
+            ErrorKind::Timeout | ErrorKind::TransferTimeout | ErrorKind::HttpStatus(502 | 504) => {
+                ErrorCode::OutcomeUnknown
+            }
             ErrorKind::NoLeader
             | ErrorKind::UnhealthyCluster
             | ErrorKind::NotEnoughStartedMembers => ErrorCode::NoQuorum,

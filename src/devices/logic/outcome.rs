@@ -14,6 +14,10 @@ use solder_base::input;
 
 use super::{ActionError, DeviceName, Level, Number};
 
+/// Begins the message of `Failure::Limited`. In a report, it is the only mark of that failure, so it
+/// must not change.
+const LIMITED_PREFIX: &str = "a limit keeps it off: ";
+
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -53,7 +57,7 @@ pub enum Failure {
     Failsafe,
     /// `state` says why the condition does not hold, such as `bath/floor is 31`. `summary` says it
     /// without a reading: `bath/floor is too high`.
-    #[error("a limit keeps it off: it needs {condition}, and {state}")]
+    #[error("{LIMITED_PREFIX}it needs {condition}, and {state}")]
     Limited { condition: String, state: String, summary: String },
     #[error("its `rest` setting keeps it off for another {}", in_whole_seconds(*remaining))]
     Resting { remaining: Duration },
@@ -84,6 +88,13 @@ pub enum Failure {
 }
 
 impl Failure {
+    pub fn is_limited(&self) -> bool {
+        match self {
+            Failure::Reported(message) => message.starts_with(LIMITED_PREFIX),
+            failure => matches!(failure, Failure::Limited { .. }),
+        }
+    }
+
     /// Returns the failure for those who may see the output, but not the devices that it reads.
     pub fn without_readings(self) -> Failure {
         match self {

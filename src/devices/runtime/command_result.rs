@@ -63,6 +63,8 @@ pub enum Rejection {
     Device(#[from] Failure),
     #[error("the command arrived late, so it was dropped")]
     Late,
+    #[error("other commands for the device came first, so this command was dropped")]
+    Overtaken,
     #[error(
         "the device's board is cut off from the cluster, and `when-cut-off` allows only wires to \
          switch the device"

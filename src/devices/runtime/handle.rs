@@ -159,13 +159,20 @@ impl AgentHandle {
         let name = request.device.name.clone();
         let by = request.sender.clone();
         let expires_at = request.expires_at();
+        let ticket_issued_at = request.ticket.and_then(|ticket| ticket.issued_at);
 
-        let start = move |agent: &mut DeviceAgent, now, reply: ReplySender| {
+        let start = move |agent: &mut DeviceAgent, now: Duration, reply: ReplySender| {
             // A request waits for as long as the agent takes to start.
             let is_late =
                 Instant::now() >= expires_at && !command.makes_safe(&agent.controller, &name);
+            let is_overtaken = ticket_issued_at.is_some_and(|issued_at| {
+                agent.controller.has_command_since(&name, now.saturating_sub(issued_at.elapsed()))
+            });
+
             let started = if is_late {
                 Err(Rejection::Late)
+            } else if is_overtaken {
+                Err(Rejection::Overtaken)
             } else {
                 agent.start_command(now, &name, command, &by, &reply)
             };

@@ -67,7 +67,7 @@ pub use self::command_result::{
 pub use self::fail_safe::{
     drive_named_to_safe_levels, drive_plain_to_safe_levels, drive_to_safe_levels, retire_programs,
 };
-pub use self::gateway::{CommandRequest, CommandSender, Gateway, IfOffline};
+pub use self::gateway::{CommandRequest, CommandSender, Gateway, IfOffline, Ticket};
 pub use self::guard_file::GuardFile;
 pub use self::handle::{AgentHandle, AgentInbox, LevelMask, PinCall, PinError, ReportStats};
 pub use self::hardware::{HardwareError, SensorConfig, SensorSource, sensor_names, unit_of_sensor};

@@ -30,7 +30,7 @@ use solder_cluster::member::Cluster;
 use solder_device_logic::{ChangeSet, DEVICES, DeviceRegistry, KeyRow, Report};
 use solder_mvcc::store::RevRecord;
 
-use super::gateway::CommandLease;
+use super::gateway::{CommandLease, TicketIssuer};
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
 use super::key_reader::{KeyReader, key_row};
@@ -59,6 +59,7 @@ pub(super) struct ViewState {
     own_turn: Rc<Budget>,
     /// The newest lease for commands to other boards.
     pub(super) command_lease: Cell<Option<CommandLease>>,
+    pub(super) tickets: TicketIssuer,
 }
 
 /// The facts about the cluster that the cached registry reflects.
@@ -122,6 +123,7 @@ impl View {
             wake: Signal::new(),
             own_turn: Budget::new(1),
             command_lease: Cell::new(None),
+            tickets: TicketIssuer::new(),
         }))
     }
 

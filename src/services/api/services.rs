@@ -5,7 +5,8 @@
 //! - `PUT /services/web` with `port=8080&check=/health`, or the same as JSON, registers an instance
 //!   on this board.
 //! - `DELETE /services/web` removes the instance. With `?temporary`, it removes only a temporary
-//!   instance, which is an instance that is not saved across restarts.
+//!   instance, which is an instance that is not saved across restarts. If that request names its
+//!   *registrant* in a header, the registration must have named the same.
 //! - `PUT /services/web/pass`, and `PUT /services/web/fail` with a reason, report its health.
 //!
 //! `?id=` selects one of several instances on this board. The ID defaults to the service's name.
@@ -16,6 +17,7 @@ use solder_api::codec::text::{bad_request, missing, read_text, send_line};
 use solder_api::codec::{ApiResult, HandlerResult, query};
 use solder_api::lists::{List, ListKind};
 use solder_base::types::KeyRange;
+use solder_client::client::REGISTRANT_HEADER;
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
 use solder_service_runtime::views::{SHORT_LIST_INSTANCES_MAX, listing};
@@ -29,6 +31,9 @@ use super::{SERVICE_LIST, ServiceApi, catalog};
 
 /// As in Consul's API. A list of short tags takes many times its size while it is parsed.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
+
+/// Enough for a UUID. The rest of a longer header is ignored.
+const REGISTRANT_CHARS_MAX: usize = 64;
 
 /// What a request does to an instance on this board.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,19 +49,27 @@ impl Operation {
     fn parse(
         self,
         name: &str,
-        query: Option<&str>,
+        exchange: &Exchange<'_>,
         body: &str,
     ) -> ApiResult<(Option<String>, ServiceRequest)> {
+        let query = exchange.query();
+        let header = exchange.header(REGISTRANT_HEADER).unwrap_or_default();
+        let registrant =
+            String::from_utf8_lossy(header).chars().take(REGISTRANT_CHARS_MAX).collect();
+
         let (query, request) = match self {
             Operation::Register => {
-                let definition = parse_description(name, query, body).map_err(bad_request)?;
+                let mut definition = parse_description(name, query, body).map_err(bad_request)?;
+                if definition.temporary {
+                    definition.registrant = registrant;
+                }
                 let id = definition.instance_id().map_err(bad_request)?.id;
                 return Ok((Some(id), ServiceRequest::Add(Box::new(definition))));
             }
             Operation::Remove => {
                 let query = query::parse_strict(query, &["id", "temporary"])?;
                 if query.flag("temporary")? {
-                    (query, ServiceRequest::RemoveTemporary)
+                    (query, ServiceRequest::RemoveTemporary { registrant })
                 } else {
                     (query, ServiceRequest::Remove)
                 }
@@ -155,7 +168,7 @@ pub(super) async fn change(
         _ => api.options.request_bytes_max,
     };
     let body = read_text(exchange, bytes_max).await?;
-    let (given_id, request) = operation.parse(name, exchange.query(), &body)?;
+    let (given_id, request) = operation.parse(name, exchange, &body)?;
     let id = InstanceId::new(&service, given_id.as_deref().unwrap_or(&service)).id;
 
     let agent = &api.extension::<ServiceApi>().agent;
@@ -193,7 +206,7 @@ pub(super) async fn change(
     }
 
     agent.send(&id, request).await.map_err(|error| match error {
-        ServiceError::NotFound { .. } => missing(error),
+        ServiceError::NotFound { .. } | ServiceError::Replaced { .. } => missing(error),
         _ => bad_request(error),
     })?;
     if previous.is_some() && previous == agent.definition(&id).await {

@@ -36,8 +36,10 @@ pub enum ServiceRequest {
     AddKeepingChecks(Box<Definition>),
     Remove,
     /// Removes a temporary service, because its command has exited. A permanent service is not
-    /// removed.
-    RemoveTemporary,
+    /// removed, and neither is an instance that another registrant has added since.
+    RemoveTemporary {
+        registrant: String,
+    },
     /// The service reports that it is healthy.
     Heartbeat,
     /// The service reports a failure, with the reason.
@@ -74,6 +76,8 @@ pub enum ServiceError {
     RemoveConfigured { name: String },
     #[error("{name} is not temporary. Remove it with `solder service rm {name}`")]
     NotTemporary { name: String },
+    #[error("another program has registered {name} since, so it was not removed")]
+    Replaced { name: String },
     #[error(
         "this board checks {name} itself. Only a service with the check 'heartbeat' can report \
          its own health"

@@ -20,7 +20,7 @@ use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, KeyPart, Pendin
 use solder_device_runtime::{Command, IfOffline, Subscription};
 use solder_devices::api::DeviceStatus;
 use solder_devices::api::routes::{
-    CommandTarget, LimitInputs, ReadScope, add_orphans, client, device_status, overview,
+    CommandTarget, LimitInputs, ReadScope, add_orphans, command_request, device_status, overview,
     send_command, view, withdraw,
 };
 use solder_http::Exchange;
@@ -49,9 +49,10 @@ pub(crate) async fn post_command(
     let result = if value == "cancel" {
         withdraw(api, caller, &device).await.map(|()| None)
     } else {
-        let sender = client(api, caller, exchange, "the web UI");
         let command = parse_command(api, caller, &device, value).await?;
-        send_command(api, caller, &device, &command, &sender, when).await.map(|reply| reply.control)
+        let mut request = command_request(api, caller, exchange, device, command, "the web UI");
+        request.if_offline = when;
+        send_command(api, caller, &request).await.map(|reply| reply.control)
     };
 
     // The web UI receives the new state through its event stream, as for any other device.

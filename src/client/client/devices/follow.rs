@@ -9,16 +9,19 @@
 //! therefore never replays the presses of a long outage.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use futures_lite::stream::{self, Boxed, StreamExt as _};
+use futures_lite::Stream;
 use solder_common::signal::within;
+use solder_common::types::KeyRange;
 
 use super::report::Report;
 use super::{Device, DeviceHealth, DeviceState};
-use crate::client::{Change, Entry, Error, Follow};
+use crate::client::events::{EventSource, Events};
+use crate::client::{Change, ClientError, Entry, Error, Follow, Health};
 
 /// Each check makes a board read all devices, so checks must not be frequent.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -40,12 +43,10 @@ pub enum DeviceEvent {
 }
 
 /// The events of one device. [`Device::follow`] creates it.
+///
+/// It is also a [`Stream`], which ends after an error that is not [transient](Error::is_transient).
 #[must_use = "call `next` to receive events"]
-pub struct DeviceEvents {
-    /// The stream keeps a request in progress when `next` is canceled. The mutex only makes this
-    /// type `Sync`.
-    events: Mutex<Boxed<Result<DeviceEvent, Error>>>,
-}
+pub struct DeviceEvents(Events<DeviceEvent>);
 
 impl fmt::Debug for DeviceEvents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,21 +75,32 @@ impl Device {
     /// # }
     /// ```
     pub fn follow(&self) -> DeviceEvents {
-        let events = stream::unfold(DeviceFollower::new(self.clone()), |mut follower| async move {
-            Some((follower.next().await, follower))
-        });
-        DeviceEvents { events: Mutex::new(events.boxed()) }
+        let health = Health::new(format!("following the device {}", self.name));
+        DeviceEvents(Events::new(DeviceFollower::new(self.clone(), health.clone()), health))
     }
 }
 
 impl DeviceEvents {
     /// Waits for the next event. Cancel-safe.
     ///
-    /// The first call fails as [`Device::state`] does. Later calls fail only if the cluster rejects
-    /// the client, for example because its token was revoked.
+    /// The first call fails as [`Device::state`] does. Later calls fail only if retrying cannot
+    /// help, for example because the token was revoked.
     pub async fn next(&mut self) -> Result<DeviceEvent, Error> {
-        let events = self.events.get_mut().unwrap_or_else(PoisonError::into_inner);
-        events.next().await.expect("the stream never ends")
+        self.0.next().await
+    }
+
+    /// Tells whether the follower is in contact with the cluster. An offline device is not a failure
+    /// of the follower.
+    pub fn health(&self) -> Health {
+        self.0.health.clone()
+    }
+}
+
+impl Stream for DeviceEvents {
+    type Item = Result<DeviceEvent, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next(context)
     }
 }
 
@@ -98,8 +110,7 @@ struct DeviceFollower {
     report_key: Option<String>,
     /// `None` while there is no contact.
     reports: Option<Follow>,
-    /// The value of `Client::failover_count` when `reports` was opened.
-    failovers: u64,
+    health: Health,
     /// The newest report, with its revision.
     report: Option<(i64, Report)>,
     confirmed_at: Instant,
@@ -111,23 +122,7 @@ struct DeviceFollower {
     new_presses: u64,
 }
 
-impl DeviceFollower {
-    fn new(device: Device) -> DeviceFollower {
-        let now = Instant::now();
-        DeviceFollower {
-            device,
-            report_key: None,
-            reports: None,
-            failovers: 0,
-            report: None,
-            confirmed_at: now,
-            reconnect_at: now,
-            state: None,
-            is_state_new: false,
-            new_presses: 0,
-        }
-    }
-
+impl EventSource<DeviceEvent> for DeviceFollower {
     async fn next(&mut self) -> Result<DeviceEvent, Error> {
         loop {
             if self.is_state_new
@@ -141,6 +136,24 @@ impl DeviceFollower {
                 return Ok(DeviceEvent::Pressed);
             }
             self.update().await?;
+        }
+    }
+}
+
+impl DeviceFollower {
+    fn new(device: Device, health: Health) -> DeviceFollower {
+        let now = Instant::now();
+        DeviceFollower {
+            device,
+            report_key: None,
+            reports: None,
+            health,
+            report: None,
+            confirmed_at: now,
+            reconnect_at: now,
+            state: None,
+            is_state_new: false,
+            new_presses: 0,
         }
     }
 
@@ -172,17 +185,26 @@ impl DeviceFollower {
 
         let key = match self.report_key.clone() {
             Some(key) => key,
-            None => format!("devices/{}/info", exact_name(&self.device).await?),
+            None => {
+                let device = self.device.clone();
+                let naming = self.device.client.read_in_turn(exact_name(device));
+                format!("devices/{}/info", naming.await?)
+            }
         };
 
         // The counter is read first, so that every press after the state's event is reported.
         // Without a quorum this fails, but a board still knows the state of its own devices.
-        let entry = within(CHECK_INTERVAL, self.device.client.kv().get(&key)).await;
+        let client = self.device.client.clone();
+        self.report_key = Some(key.clone());
+        let reading = self.device.client.read_in_turn(async move { client.kv().get(key).await });
+        let entry = within(CHECK_INTERVAL, reading).await;
         self.report = entry.and_then(Result::ok).flatten().as_ref().and_then(parse_report);
-        self.report_key = Some(key);
 
         let state = match &self.state {
-            None => self.device.state().await?,
+            None => {
+                let device = self.device.clone();
+                self.device.client.read_in_turn(async move { device.state().await }).await?
+            }
             Some(known) => match self.read_state().await {
                 Err(error) if may_pass(&error) => offline(known, &error),
                 result => result?,
@@ -196,9 +218,8 @@ impl DeviceFollower {
     }
 
     fn open_watch(&mut self) {
-        let client = &self.device.client;
-        self.failovers = client.failover_count();
-        self.reports = self.report_key.as_ref().map(|key| client.kv().follow(key));
+        let range = self.report_key.as_ref().map(|key| KeyRange::single(key.as_bytes()));
+        self.reports = range.map(|range| Follow::new(&self.device.client, range, Health::quiet()));
     }
 
     async fn receive(&mut self, entry: &Entry) -> Result<(), Error> {
@@ -209,6 +230,7 @@ impl DeviceFollower {
             // A new watch starts with the current report.
             (Some((known, _)), Some((revision, _))) if known == revision => Ok(()),
             (Some((_, earlier)), Some((_, report))) => {
+                self.health.succeed();
                 self.new_presses = report.presses_since(earlier);
                 self.set_state(report.state());
                 Ok(())
@@ -219,22 +241,42 @@ impl DeviceFollower {
     }
 
     async fn check(&mut self) -> Result<(), Error> {
-        match self.read_state().await {
+        match (self.read_state().await, &self.state) {
+            (Ok(state), _) => self.set_state(state),
+            (Err(error), _) if !may_pass(&error) => return Err(error),
+            (Err(error), Some(known)) if self.confirmed_at.elapsed() >= SILENCE_MAX => {
+                self.set_state(offline(known, &error));
+                self.reports = None;
+            }
             // A short outage, such as a restart, does not make the state unknown.
-            Err(error) if may_pass(&error) => return Ok(()),
-            result => self.set_state(result?),
+            (Err(_), _) => {}
         }
 
-        // The watch may be stuck at a board that no longer responds.
-        if self.failovers != self.device.client.failover_count() {
+        // A full board serves reads, but no watch. A new watch starts with a read of the current
+        // report, whereas this one would later replay old presses.
+        if self.watch_error().is_some() {
             self.open_watch();
         }
         Ok(())
     }
 
+    fn watch_error(&self) -> Option<Error> {
+        self.reports.as_ref()?.health().error()
+    }
+
     /// Unlike `Device::state`, this does not wait for an outage to end.
     async fn read_state(&self) -> Result<DeviceState, Error> {
-        self.device.parse_state(self.device.get().await)
+        let client = &self.device.client;
+        let options = client.options();
+        let timeout = options.dial_timeout.saturating_add(options.command_timeout);
+
+        // The wait for a turn counts too. Afterwards, the read has no time left to try a board.
+        let device = self.device.through(client.ending_in(timeout));
+        let response = client.read_in_turn(async move { device.get().await }).await;
+
+        let result = self.device.parse_state(response);
+        self.health.record(result.as_ref().err().cloned().or_else(|| self.watch_error()));
+        result
     }
 
     fn set_state(&mut self, state: DeviceState) {
@@ -251,9 +293,12 @@ impl DeviceFollower {
 }
 
 /// A device can be missing while its board starts or reloads, and a board can be overloaded. So only
-/// a rejected credential ends the following.
+/// a rejected credential or another CA ends the following.
 fn may_pass(error: &Error) -> bool {
-    !error.is_denied()
+    match error {
+        Error::Request(ClientError::Unreachable(_)) => error.is_transient(),
+        _ => !error.is_denied(),
+    }
 }
 
 fn offline(known: &DeviceState, cause: &Error) -> DeviceState {
@@ -266,7 +311,7 @@ fn parse_report(entry: &Entry) -> Option<(i64, Report)> {
 }
 
 /// Returns the device's name as it appears in its keys.
-async fn exact_name(device: &Device) -> Result<String, Error> {
+async fn exact_name(device: Device) -> Result<String, Error> {
     let mut names = device.client.devices().await?;
     if let Some((name, _)) = names.remove_entry(&device.name) {
         return Ok(name);

@@ -1,8 +1,6 @@
 //! Commands and reads for the `/devices` API.
-//!
-//! A command is sent again only if it is known to have had no effect. That applies even to "on":
-//! it triggers a momentary output, and a delayed first attempt could undo a later "off".
 
+mod command;
 mod follow;
 mod report;
 mod state;
@@ -14,14 +12,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use solder_common::input::{self, percent_encode};
 
+pub use self::command::TICKET_HEADER;
+use self::command::command_error;
 pub use self::follow::{DeviceEvent, DeviceEvents};
+use self::state::ListedState;
 pub use self::state::{DeviceHealth, DeviceKind, DeviceState, DeviceValue};
 use super::error::Result;
-use super::{Client, ClientError, Error, ErrorKind};
+use super::{Client, ClientError, Error};
 use crate::rpc::Kind;
-
-/// The timeout of a command. It is long because a device can be an external program.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A lamp, button, sensor or other device of any board. [`Client::device`] creates it.
 ///
@@ -40,6 +38,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// # Errors
 ///
 /// A command succeeds once the device's board has executed it. It never waits for an offline board.
+/// It waits longer than other calls only for a slow program or interlock, for up to 90 seconds.
+///
+/// A command that has failed or was dropped never takes effect after a later command.
 ///
 /// | Error | Cause |
 /// |---|---|
@@ -48,7 +49,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// | [`Error::BlockedByLimit`] | A limit keeps the output off |
 /// | [`Error::CommandFailed`] | The command does not fit the device, or the hardware has failed |
 /// | [`Error::OutcomeUnknown`] | The command may have taken effect, so it was not sent again |
-/// | [`Error::Request`] | The cluster is unavailable, or [denies](Error::is_denied) the command |
+/// | [`Error::Request`] | The cluster is unavailable, or [denies](Error::is_denied) the command. It was not applied |
 #[derive(Clone, Debug)]
 pub struct Device {
     client: Client,
@@ -58,7 +59,7 @@ pub struct Device {
 /// The response to `GET /devices`.
 #[derive(Deserialize)]
 struct DeviceList {
-    devices: BTreeMap<String, state::ListedState>,
+    devices: BTreeMap<String, ListedState>,
 }
 
 /// The response to a command.
@@ -75,15 +76,40 @@ impl Client {
 
     /// Returns the states of all devices that the client may read, by name.
     pub async fn devices(&self) -> Result<BTreeMap<String, DeviceState>, Error> {
-        let list: DeviceList =
-            parse(self, &self.retrying(Kind::Read, || self.get_devices()).await?)?;
+        let reading = self.retrying(Kind::Read, |client| async move { client.get_devices().await });
+        let list: DeviceList = parse(self, &reading.await.map_err(|fault| fault.error)?)?;
         Ok(list.devices.into_iter().map(|(name, state)| (name, state.into())).collect())
     }
 
     /// Returns the body of `GET /devices`.
     #[doc(hidden)]
     pub async fn get_devices(&self) -> Result<String> {
-        self.request_text_with_failover("GET", "/devices", self.options().command_timeout).await
+        self.read_states("/devices", has_offline_device).await
+    }
+
+    /// A board that is cut off calls the devices of all other boards offline. So if `has_offline`
+    /// holds for its response, this prefers a board that has a quorum.
+    async fn read_states(&self, path: &str, has_offline: fn(&str) -> bool) -> Result<String> {
+        let timeout = self.options().command_timeout;
+        let body = self.request_text_with_failover("GET", path, timeout).await?;
+
+        let endpoints = self.pool().in_turn();
+        if endpoints.len() == 1 || !has_offline(&body) {
+            return Ok(body);
+        }
+
+        let client = self.ending_in(self.time_left().min(self.timeout));
+        for (index, endpoint) in endpoints.iter().enumerate() {
+            if !client.is_ready(endpoint).await {
+                continue;
+            }
+            if index == 0 {
+                break;
+            }
+            self.pool().select(endpoint);
+            return Ok(client.request_text("GET", path).await.unwrap_or(body));
+        }
+        Ok(body)
     }
 }
 
@@ -151,12 +177,17 @@ impl Device {
     /// ```
     pub async fn state(&self) -> Result<DeviceState, Error> {
         self.check_name()?;
-        self.parse_state(self.client.retrying(Kind::Read, || self.get()).await)
+        let read = |client| async move { self.through(client).get().await };
+        self.parse_state(self.client.retrying(Kind::Read, read).await.map_err(|fault| fault.error))
+    }
+
+    fn through(&self, client: Client) -> Device {
+        Device { client, name: self.name.clone() }
     }
 
     fn parse_state(&self, response: Result<String>) -> Result<DeviceState, Error> {
         match response {
-            Ok(body) => Ok(parse::<state::ListedState>(&self.client, &body)?.into()),
+            Ok(body) => Ok(parse::<ListedState>(&self.client, &body)?.into()),
             Err(ClientError::Refused { code: ClientError::NOT_FOUND, message }) => {
                 Err(Error::NoSuchDevice(message))
             }
@@ -166,9 +197,12 @@ impl Device {
 
     async fn execute(&self, command: &str) -> Result<Confirmation, Error> {
         self.check_name()?;
-        let parameters = [("command", command)];
-        let sending = || self.send("PUT", &parameters, Duration::ZERO);
-        let body = self.client.retrying(Kind::Write, sending).await.map_err(command_error)?;
+        let send = |client| async move {
+            self.through(client).request("PUT", &[("command", command)], Duration::ZERO).await
+        };
+        let result = self.client.retrying(Kind::Write, send).await;
+
+        let body = result.map_err(|fault| command_error(&self.client, fault))?;
         parse(&self.client, &body).map_err(|error| Error::OutcomeUnknown(error.to_string()))
     }
 
@@ -184,28 +218,7 @@ impl Device {
     /// Returns the body of `GET /devices/BOARD/NAME`.
     #[doc(hidden)]
     pub async fn get(&self) -> Result<String> {
-        self.client
-            .request_text_with_failover("GET", &self.path(), self.client.options().command_timeout)
-            .await
-    }
-
-    /// Sends a command or withdraws it, and returns the body of the response. `extra_time` extends
-    /// the timeout.
-    #[doc(hidden)]
-    pub async fn send(
-        &self,
-        method: &str,
-        parameters: &[(&str, &str)],
-        extra_time: Duration,
-    ) -> Result<String> {
-        let mut path = self.path();
-        for (index, (name, value)) in parameters.iter().enumerate() {
-            let separator = if index == 0 { '?' } else { '&' };
-            path += &format!("{separator}{name}={}", percent_encode(value, b""));
-        }
-        self.client
-            .request_text_with_failover(method, &path, COMMAND_TIMEOUT.saturating_add(extra_time))
-            .await
+        self.client.read_states(&self.path(), is_offline).await
     }
 
     fn path(&self) -> String {
@@ -217,34 +230,13 @@ fn parse<T: DeserializeOwned>(client: &Client, body: &str) -> Result<T> {
     serde_json::from_str(body).map_err(|error| client.invalid_response(&error))
 }
 
-/// Tells the reasons apart for which a command fails.
-fn command_error(error: ClientError) -> Error {
-    let kind = error.kind();
-    let ClientError::Refused { code, message } = error.clone() else {
-        return match error {
-            ClientError::Unreachable(_) => error.into(),
-            _ => unknown_outcome(&error),
-        };
-    };
-
-    match (code, kind) {
-        (_, ErrorKind::BoardOffline) => Error::BoardOffline(message),
-        (_, ErrorKind::BlockedByLimit) => Error::BlockedByLimit(message),
-        (ClientError::NOT_FOUND, _) => Error::NoSuchDevice(message),
-        (ClientError::DEADLINE_EXCEEDED, _) => Error::OutcomeUnknown(message),
-        // A proxy returns 502 or 504 after it has forwarded the request.
-        (_, ErrorKind::Timeout | ErrorKind::TransferTimeout | ErrorKind::HttpStatus(502 | 504)) => {
-            unknown_outcome(&error)
-        }
-        (ClientError::INVALID_ARGUMENT | ClientError::FAILED_PRECONDITION, _)
-            if !matches!(kind, ErrorKind::Auth(_)) =>
-        {
-            Error::CommandFailed(message)
-        }
-        _ => error.into(),
-    }
+/// Tells whether this state of a device is "offline".
+fn is_offline(body: &str) -> bool {
+    serde_json::from_str(body).is_ok_and(|state: ListedState| state.health == DeviceHealth::Offline)
 }
 
-fn unknown_outcome(error: &ClientError) -> Error {
-    Error::OutcomeUnknown(format!("the command was not confirmed: {error}"))
+fn has_offline_device(body: &str) -> bool {
+    serde_json::from_str(body).is_ok_and(|list: DeviceList| {
+        list.devices.values().any(|state| state.health == DeviceHealth::Offline)
+    })
 }

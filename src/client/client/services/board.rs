@@ -2,7 +2,10 @@
 //! has that instance.
 //!
 //! A board keeps a *temporary* instance only while heartbeats arrive, and forgets it at a restart.
+//! A program's successor can replace its instance. So each *registrant* has a random number, and can
+//! remove only the instance that it has added.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -11,10 +14,14 @@ use solder_common::signal::within;
 use solder_common::system::is_own_address;
 
 use super::KEY_PREFIX;
+use crate::client::plain::send_plain_with;
+use crate::client::response::HTTP_TEMPORARY;
 use crate::client::{
     Client, ClientError, Endpoint, Error, ErrorKind, PlainError, PlainRequest, reason,
-    send_plain_as,
 };
+
+/// Older versions ignore this header.
+pub const REGISTRANT_HEADER: &str = "Solder-Registrant";
 
 const HTTP_OK: u16 = 200;
 
@@ -50,10 +57,21 @@ impl<'a> ServiceBoard<'a> {
 
     /// Returns the body of a successful response.
     pub async fn send(&self, method: &str, path: &str, body: &str) -> Result<String, BoardError> {
+        self.send_with(method, path, &[], body).await
+    }
+
+    async fn send_with(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Result<String, BoardError> {
         let options = self.client.options();
         let request = PlainRequest { method, path, content_type: "application/json", body };
         let authorization = options.authorization.as_deref();
-        let sending = send_plain_as(self.endpoint, authorization, request, options.command_timeout);
+        let timeout = options.command_timeout;
+        let sending = send_plain_with(self.endpoint, authorization, headers, request, timeout);
         let response = sending.await.map_err(BoardError::NoResponse)?;
 
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
@@ -61,13 +79,6 @@ impl<'a> ServiceBoard<'a> {
             HTTP_OK => Ok(text),
             status => Err(BoardError::Rejected { status, text }),
         }
-    }
-
-    /// Returns whether the board responds, and can publish its instances to the cluster.
-    pub(super) async fn is_ready(&self) -> bool {
-        // Over HTTPS, even this route needs the token.
-        let response = within(self.client.options().dial_timeout, self.send("GET", "/readyz", ""));
-        matches!(response.await, Some(Ok(_)))
     }
 
     pub(super) async fn name(&self) -> Result<String, ClientError> {
@@ -123,7 +134,7 @@ fn rejection(status: u16, message: String) -> Error {
         400 => return Error::Invalid(message),
         401 => ClientError::UNAUTHENTICATED,
         403 => ClientError::PERMISSION_DENIED,
-        503 | 504 => ClientError::UNAVAILABLE,
+        _ if HTTP_TEMPORARY.contains(&status) => ClientError::UNAVAILABLE,
         _ => ClientError::UNKNOWN,
     };
     ClientError::Refused { code, message }.into()
@@ -150,6 +161,7 @@ pub struct TemporaryInstance {
     id: String,
     /// The JSON that registers it, including `FIELDS`.
     definition: String,
+    registrant: String,
     is_added: bool,
 }
 
@@ -164,25 +176,34 @@ impl TemporaryInstance {
     /// `service` must be a valid name.
     pub fn new(service: &str, id: &str, definition: String) -> TemporaryInstance {
         let (service, id) = (service.to_owned(), id.to_owned());
-        TemporaryInstance { service, id, definition, is_added: false }
+        let registrant = format!("{:x}", RandomState::new().hash_one(&id));
+        TemporaryInstance { service, id, definition, registrant, is_added: false }
     }
 
     /// Sends a heartbeat, or adds the instance if the board lacks it. Returns the board's warnings.
     pub async fn renew(&mut self, board: ServiceBoard<'_>) -> Result<Vec<String>, BoardError> {
-        if self.is_added && board.send("PUT", &self.path("/pass"), "").await.is_ok() {
-            return Ok(Vec::new());
+        if self.is_added {
+            match board.send("PUT", &self.path("/pass"), "").await {
+                Err(BoardError::Rejected { status: 400 | 404, .. }) => {}
+                // After any other error, adding the instance might replace its successor.
+                result => return result.map(|_| Vec::new()),
+            }
         }
 
         let path = format!("/services/{}", self.service);
-        let response = board.send("PUT", &path, &self.definition).await;
+        let response = board.send_with("PUT", &path, &self.headers(), &self.definition).await;
         self.is_added = response.is_ok();
         Ok(response?.lines().skip(1).map(str::to_owned).collect())
     }
 
-    /// Removes the instance, but keeps a permanent instance with the same ID.
+    /// Removes the instance, unless a permanent instance or a successor has its ID.
     pub async fn remove(&self, board: ServiceBoard<'_>) -> Result<(), BoardError> {
         let path = format!("{}&temporary", self.path(""));
-        board.send("DELETE", &path, "").await.map(drop)
+        board.send_with("DELETE", &path, &self.headers(), "").await.map(drop)
+    }
+
+    fn headers(&self) -> [(&str, &str); 1] {
+        [(REGISTRANT_HEADER, &self.registrant)]
     }
 
     pub(super) fn has_definition_of(&self, other: &TemporaryInstance) -> bool {

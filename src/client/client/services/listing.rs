@@ -86,21 +86,18 @@ impl Services {
     /// ```
     pub async fn resolve(&self, name: &str) -> Result<Vec<ServiceInstance>, Error> {
         let name = normalize_name(name)?;
-        let listing = self.client.retrying(Kind::Read, || self.list_one(&name)).await?;
-
-        let Some(json) = listing.catalog else { return Ok(Vec::new()) };
-        let listed = serde_json::from_str(&json);
-        Ok(select_usable(&name, listed.map_err(|error| self.client.invalid_response(&error))?))
+        let read = |client| Services { client }.read_instances(name.clone());
+        Ok(self.client.retrying(Kind::Read, read).await.map_err(|fault| fault.error)?)
     }
 
-    async fn list_one(&self, service: &str) -> Result<RawListing, ClientError> {
-        self.list(Some(service)).await.map_err(|error| match error.kind() {
-            // A board that is starting responds in plain text, without the code for a retry.
-            ErrorKind::HttpStatus(503) => {
-                ClientError::Refused { code: ClientError::UNAVAILABLE, message: error.to_string() }
-            }
-            _ => error,
-        })
+    /// Like `resolve`, for a valid name, and without waiting for an outage to end.
+    pub(super) async fn read_instances(
+        self,
+        service: String,
+    ) -> Result<Vec<ServiceInstance>, ClientError> {
+        let Some(json) = self.list(Some(&service)).await?.catalog else { return Ok(Vec::new()) };
+        let listed = serde_json::from_str(&json);
+        Ok(select_usable(&service, listed.map_err(|error| self.client.invalid_response(&error))?))
     }
 
     /// Lists one service, whose name must be valid and in lower case, or all services.
@@ -121,7 +118,9 @@ impl Services {
             keys => Some(keys?),
         };
 
-        let catalog = match client.request_text("GET", &path).await {
+        // Boards that do not respond may have used up the time, although one board does.
+        let time_left = client.time_left().max(client.options().dial_timeout);
+        let catalog = match client.ending_in(time_left).request_text("GET", &path).await {
             Err(error) if error.kind() == ErrorKind::HttpStatus(404) => None,
             body => Some(body?),
         };

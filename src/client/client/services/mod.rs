@@ -1,12 +1,15 @@
 //! Service discovery: registers this program, and finds the instances of other services.
 
+#[doc(hidden)]
 mod board;
 mod definition;
+mod follow;
 mod listing;
 mod registration;
 
-pub use self::board::{BoardError, ServiceBoard, TemporaryInstance};
+pub use self::board::{BoardError, REGISTRANT_HEADER, ServiceBoard, TemporaryInstance};
 pub use self::definition::Service;
+pub use self::follow::ServiceEvents;
 pub use self::listing::{RawListing, ServiceInstance};
 pub use self::registration::Registration;
 use super::{Client, Error};

@@ -4,6 +4,7 @@
 //! may still be alive then, so the instance moves to another board, with the program's own address.
 //! It returns to the board on the program's machine, so that draining that board covers it.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_channel::{Receiver, Sender};
@@ -12,10 +13,7 @@ use async_io::Timer;
 use solder_common::signal::within;
 
 use super::{BoardError, Service, ServiceBoard, Services, TemporaryInstance};
-use crate::client::{Client, ClientError, Endpoint, Error, background};
-
-/// How long `register` waits for the instance to appear. An election or a restart takes less.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::client::{Client, ClientError, Endpoint, Error, Health, background};
 
 /// How long `unregister` waits. By then, an instance has expired even if its board was unreachable.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,7 +29,8 @@ const HTTP_NOT_FOUND: u16 = 404;
 /// Keeps a service registered for as long as it exists. [`Services::register`] creates it.
 ///
 /// Dropping it removes the instance in the background. If the program exits first, crashes or is
-/// cut off, the instance is removed within 15 seconds.
+/// cut off, the instance is removed within 15 seconds. A newer registration with the same ID, even
+/// of another process, replaces the instance, and is not removed with it.
 #[derive(Debug)]
 #[must_use = "dropping a registration removes the service"]
 pub struct Registration {
@@ -39,6 +38,7 @@ pub struct Registration {
     stop: Sender<()>,
     /// `None` once `unregister` has taken it.
     task: Option<Task<Result<(), Error>>>,
+    health: Health,
 }
 
 impl Services {
@@ -50,7 +50,7 @@ impl Services {
     /// `127.0.0.1`.
     ///
     /// After a restart or the loss of a board, the instance is registered again within about five
-    /// seconds, at another board if necessary. Failed attempts are logged as warnings with `log`.
+    /// seconds, at another board if necessary. [`Registration::health`] reports failed attempts.
     pub async fn register(&self, name: &str, port: u16) -> Result<Registration, Error> {
         self.register_with(Service::new(name, port)).await
     }
@@ -66,7 +66,8 @@ impl Services {
     /// # Ok(()) }
     /// ```
     pub async fn register_with(&self, service: Service) -> Result<Registration, Error> {
-        let home = ServiceBoard::find_local(&self.client).await.map(|board| board.endpoint.clone());
+        let known = Client::new(self.client.current_options());
+        let home = ServiceBoard::find_local(&known).await.map(|board| board.endpoint.clone());
         let mut keeper = Keeper { client: self.client.clone(), service, home, placement: None };
 
         if let Err(error) = keeper.publish().await {
@@ -75,12 +76,20 @@ impl Services {
         }
 
         let (stop, stopped) = async_channel::bounded(1);
-        Ok(Registration { stop, task: Some(background::spawn(keeper.run(stopped))) })
+        let health = Health::new(format!("registering {}", keeper.service.name()));
+        let task = background::spawn(keeper.run(stopped, health.clone()));
+        Ok(Registration { stop, task: Some(task), health })
     }
 }
 
 impl Registration {
-    /// Removes the instance, and waits until other clients no longer find it.
+    /// Tells whether the instance is being renewed at a board that can publish it.
+    pub fn health(&self) -> Health {
+        self.health.clone()
+    }
+
+    /// Removes the instance, and waits until other clients no longer find it. If its board is
+    /// unreachable, that takes up to 20 seconds.
     pub async fn unregister(mut self) -> Result<(), Error> {
         self.stop.close();
 
@@ -110,7 +119,7 @@ struct Keeper {
 
 /// Where the instance is registered.
 struct Placement {
-    endpoint: Endpoint,
+    endpoint: Arc<Endpoint>,
     instance: TemporaryInstance,
     key: String,
 }
@@ -118,70 +127,72 @@ struct Placement {
 impl Keeper {
     /// Registers the instance, and waits until the cluster has it.
     async fn publish(&mut self) -> Result<(), Error> {
-        let started = Instant::now();
-        loop {
-            let result = match self.renew().await {
-                Ok(()) => self.is_published().await,
-                Err(error) => Err(error),
-            };
-            let error = match result {
-                Ok(true) => return Ok(()),
-                Ok(false) => ClientError::DeadlineExceeded.into(),
-                Err(error) => error,
-            };
+        let mut last_error = ClientError::DeadlineExceeded.into();
+        let timeout = self.client.timeout;
 
-            if !error.is_transient() || started.elapsed() >= PUBLISH_TIMEOUT {
-                return Err(error);
+        let attempts = async {
+            loop {
+                match self.try_publish().await {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => {}
+                    Err(error) if error.is_transient() => last_error = error,
+                    Err(error) => return Err(error),
+                }
+                Timer::after(POLL_INTERVAL).await;
             }
-            Timer::after(POLL_INTERVAL).await;
-        }
+        };
+        within(timeout, attempts).await.unwrap_or(Err(last_error))
+    }
+
+    async fn try_publish(&mut self) -> Result<bool, Error> {
+        let _is_ready = self.renew().await?;
+        self.is_published().await
     }
 
     /// Renews the instance until `stopped` is closed, and then removes it.
-    async fn run(mut self, stopped: Receiver<()>) -> Result<(), Error> {
-        let mut last_error = None;
+    async fn run(mut self, stopped: Receiver<()>, health: Health) -> Result<(), Error> {
         loop {
-            let pause = match last_error {
-                None => TemporaryInstance::HEARTBEAT_INTERVAL,
-                Some(_) => RETRY_INTERVAL,
+            let pause = match health.error() {
+                Some(error) if error.is_transient() => RETRY_INTERVAL,
+                _ => TemporaryInstance::HEARTBEAT_INTERVAL,
             };
             if within(pause, stopped.recv()).await.is_some() {
                 return self.remove().await;
             }
-
-            let result = self.renew().await.err();
-            if let Some(error) = result.as_ref().filter(|_| result != last_error) {
-                log::warn!("cannot renew the registration of {}: {error}", self.service.name());
+            match self.renew().await {
+                Ok(true) => health.succeed(),
+                Ok(false) => health.fail(no_board_is_ready()),
+                Err(error) => health.fail(error),
             }
-            last_error = result;
         }
     }
 
-    /// Renews the instance at the best board that can publish it.
-    async fn renew(&mut self) -> Result<(), Error> {
-        let current = self.placement.as_ref().map(|placement| &placement.endpoint);
-        let fallback = current.or(self.home.as_ref()).unwrap_or(self.client.current_endpoint());
-        let fallback = fallback.clone();
+    /// Renews the instance at the best board that can publish it. Returns false if no board can.
+    async fn renew(&mut self) -> Result<bool, Error> {
+        let mut candidates = self.client.pool().in_turn();
+        let is_home = |endpoint: &Endpoint| self.home.as_ref() == Some(endpoint);
+        let home = candidates.iter().find(|endpoint| is_home(endpoint));
 
-        let mut candidates = self.client.options().endpoints.clone();
-        candidates.sort_by_key(|it| (Some(it) != self.home.as_ref(), *it != fallback));
-        if candidates.len() > 1 {
-            for endpoint in &candidates {
-                if !self.board(endpoint).is_ready().await {
-                    continue;
-                }
-                match self.renew_at(endpoint).await {
-                    result @ (Ok(()) | Err(Error::Invalid(_))) => return result,
-                    Err(error) => log::debug!("registering at {endpoint}: {error}"),
-                }
+        let placed = self.placement.as_ref().map(|placement| &placement.endpoint);
+        let fallback = placed.or(home).unwrap_or(&candidates[0]).clone();
+        candidates.sort_by_key(|endpoint| (!is_home(endpoint), *endpoint != fallback));
+
+        for endpoint in &candidates {
+            if !self.client.is_ready(endpoint).await {
+                continue;
+            }
+            match self.renew_at(endpoint).await {
+                result @ (Ok(()) | Err(Error::Invalid(_))) => return result.map(|()| true),
+                Err(error) => log::debug!("registering at {endpoint}: {error}"),
             }
         }
 
         // A board without a quorum keeps the instance, and publishes it when it can.
-        self.renew_at(&fallback).await
+        self.renew_at(&fallback).await?;
+        Ok(false)
     }
 
-    async fn renew_at(&mut self, endpoint: &Endpoint) -> Result<(), Error> {
+    async fn renew_at(&mut self, endpoint: &Arc<Endpoint>) -> Result<(), Error> {
         let board = ServiceBoard { client: &self.client, endpoint };
         // This machine's address can change, for example through DHCP.
         let own_address =
@@ -216,10 +227,9 @@ impl Keeper {
 
         let board = self.board(endpoint);
         match instance.remove(board).await {
-            Ok(())
-            | Err(
-                BoardError::NoResponse(_) | BoardError::Rejected { status: HTTP_NOT_FOUND, .. },
-            ) => {}
+            // The key may be a successor's, so there is nothing to wait for.
+            Err(BoardError::Rejected { status: HTTP_NOT_FOUND, .. }) => return Ok(()),
+            Ok(()) | Err(BoardError::NoResponse(_)) => {}
             Err(error) => return Err(board.explain(error)),
         }
 
@@ -241,4 +251,9 @@ impl Keeper {
     fn board<'a>(&'a self, endpoint: &'a Endpoint) -> ServiceBoard<'a> {
         ServiceBoard { client: &self.client, endpoint }
     }
+}
+
+fn no_board_is_ready() -> ClientError {
+    let message = "no board is ready to publish the instance. Run `solder status` on a board";
+    ClientError::Refused { code: ClientError::UNAVAILABLE, message: message.to_owned() }
 }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use solder_base::types::{AuthError, Error, append_reason, limits};
+use solder_client::client::ErrorClass;
 use solder_client::rpc::{self, ParseError};
 use solder_cluster::access::AccessError;
 use solder_cluster::certificates::RenewalError;
@@ -116,6 +117,8 @@ pub struct Details {
     pub(crate) retry_after_s: Option<u64>,
     /// The member error that this was converted from, if any.
     pub(crate) cause: Option<Error>,
+    /// Overrides what `ApiError::class` derives from the code and the cause.
+    class: Option<ErrorClass>,
 }
 
 impl ApiError {
@@ -126,12 +129,46 @@ impl ApiError {
             explanation: None,
             retry_after_s: None,
             cause: None,
+            class: None,
         }))
     }
 
     pub(crate) fn with_code(mut self, code: Code) -> ApiError {
         self.code = code;
         self
+    }
+
+    pub fn with_class(mut self, class: ErrorClass) -> ApiError {
+        self.class = Some(class);
+        self
+    }
+
+    /// What has become of the request. In doubt, it may have taken effect.
+    pub fn class(&self) -> ErrorClass {
+        let is_indefinite = matches!(
+            self.code,
+            Code::Canceled
+                | Code::Unknown
+                | Code::DeadlineExceeded
+                | Code::Internal
+                | Code::Unavailable
+        );
+
+        match (self.class, &self.cause) {
+            (Some(class), _) => class,
+            (
+                None,
+                Some(
+                    Error::NoLeader
+                    | Error::NotReady
+                    | Error::IsLearner
+                    | Error::StillForming { .. }
+                    | Error::TooManyRequests,
+                ),
+            ) => ErrorClass::Unavailable,
+            _ if is_indefinite => ErrorClass::Unconfirmed,
+            _ => ErrorClass::Rejected,
+        }
     }
 
     pub(crate) fn with_explanation(mut self, explanation: Option<String>) -> ApiError {
@@ -552,6 +589,7 @@ mod tests {
 
             assert_eq!((error.code, error.status()), (Code::Unknown, 500));
             assert!(error.message.starts_with("the write was applied"), "{}", error.message);
+            assert_eq!(error.class(), ErrorClass::Unconfirmed);
         }
     }
 }

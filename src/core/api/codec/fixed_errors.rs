@@ -3,6 +3,8 @@
 //! Messages that start with `etcdserver:`, `mutex:` or `election:` follow etcd, whose clients match
 //! on the text.
 
+use solder_client::client::ErrorClass;
+
 use super::errors::{ApiError, Code};
 
 impl ApiError {
@@ -59,6 +61,7 @@ impl ApiError {
     /// The memory budget for request bodies is exhausted.
     pub(crate) fn busy() -> ApiError {
         ApiError::new(Code::Unavailable, "too many requests have large bodies: try again later")
+            .with_class(ErrorClass::Unavailable)
     }
 
     pub fn bad_escape() -> ApiError {
@@ -136,6 +139,7 @@ impl ApiError {
             "etcdserver: too many requests: this board checks one password at a time: try again \
              later",
         )
+        .with_class(ErrorClass::Unavailable)
     }
 
     pub(crate) fn tokens_busy() -> ApiError {

@@ -10,6 +10,7 @@ use std::mem;
 
 use solder_base::budget::BudgetPermit;
 use solder_base::types::Error;
+use solder_client::client::ErrorClass;
 use solder_client::rpc::{self, Message, Value};
 use solder_http::{Closed, Exchange, PartPosition, ResponseHead, WebSocket};
 
@@ -276,8 +277,8 @@ pub async fn send_error(exchange: &mut Exchange<'_>, error: &ApiError) -> Result
     send_error_with(exchange, error, ResponseHead { headers, ..JSON_HEAD }, &error.body()).await
 }
 
-/// Sends an error response with the route's own `head` and `body`. The status and `Retry-After`
-/// come from `error`.
+/// Sends an error response with the route's own `head` and `body`. The status, the class and
+/// `Retry-After` come from `error`.
 pub async fn send_error_with(
     exchange: &mut Exchange<'_>,
     error: &ApiError,
@@ -286,6 +287,7 @@ pub async fn send_error_with(
 ) -> Result<(), Closed> {
     let retry_after = error.retry_after_s.map(|seconds| seconds.to_string());
     let mut headers = head.headers.to_vec();
+    headers.push((ErrorClass::HEADER, error.class().name()));
     if let Some(seconds) = &retry_after {
         headers.push(("Retry-After", seconds));
     }

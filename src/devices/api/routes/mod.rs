@@ -38,6 +38,7 @@ use solder_base::key_limits::KeyProblem;
 use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
+use solder_client::client::ErrorClass;
 use solder_client::rpc::Condition;
 use solder_cluster::auth::Need;
 use solder_device_logic::{
@@ -45,8 +46,8 @@ use solder_device_logic::{
     token_of_client,
 };
 use solder_device_runtime::{
-    Command, CommandError, CommandReply, CommandRequest, CommandSender, IfOffline, Rejection, View,
-    dangling, parse_device_name,
+    Command, CommandError, CommandReply, CommandRequest, CommandSender, Rejection, View, dangling,
+    parse_device_name,
 };
 use solder_http::Exchange;
 
@@ -112,26 +113,42 @@ pub(super) async fn withdraw_revoked_commands(api: &Api) -> Result<(), Error> {
     Ok(())
 }
 
+/// Describes a command that has arrived over HTTP. `anonymous` is the name for a client without a
+/// credential.
+pub fn command_request(
+    api: &Api,
+    caller: &Caller,
+    exchange: &Exchange<'_>,
+    device: DeviceName,
+    command: Command,
+    anonymous: &str,
+) -> CommandRequest {
+    let is_local = matches!(caller, Caller::Trusted) && exchange.peer().is_loopback();
+    let sender = CommandSender { name: client_name(api, caller, anonymous), is_local };
+    let request = CommandRequest::new(device, command, sender);
+    CommandRequest { is_abandoned: exchange.is_abandoned(), ..request }
+}
+
 /// Authorizes a command, sends it to the device and waits for the result.
 pub async fn send_command(
     api: &Api,
     caller: &Caller,
-    device: &DeviceName,
-    command: &Command,
-    sender: &CommandSender,
-    when: IfOffline,
+    request: &CommandRequest,
 ) -> HandlerResult<CommandReply> {
+    let CommandRequest { device, command, .. } = request;
     let key = device.key(&command.key_part());
     api.require(caller, write_need(&key, command.to_string().as_bytes())).await?;
 
-    let request = CommandRequest::new(device.clone(), *command, sender.clone());
-    let request = CommandRequest { if_offline: when, ..request };
-    let error = match view(api)?.gateway().execute(&request).await {
+    let error = match view(api)?.gateway().execute(request).await {
         Ok(reply) => return Ok(reply),
         Err(CommandError::Rejected(Rejection::Device(failure))) => {
             let all_devices = Need::Read(KeyRange::prefix(DEVICES.as_bytes()));
             let sees_all = api.require(caller, all_devices).await.is_ok();
             Rejection::Device(if sees_all { failure } else { failure.without_readings() }).into()
+        }
+        // The gateway reports a write that may have been stored as `Unknown`.
+        Err(CommandError::Cluster(error @ (Error::Timeout | Error::LeaderChanged))) => {
+            return Err(ApiError::from(error).with_class(ErrorClass::Unavailable).into());
         }
         Err(error) => error,
     };
@@ -139,24 +156,19 @@ pub async fn send_command(
 }
 
 fn to_api_error(device: &DeviceName, error: CommandError) -> ApiError {
-    let code = match error {
-        CommandError::Rejected(_) => Code::FailedPrecondition,
-        CommandError::Offline(_) | CommandError::Unknown(_) => Code::DeadlineExceeded,
-        CommandError::Cluster(error) => return error.into(),
+    let (code, class) = match &error {
+        CommandError::Rejected(Rejection::Overtaken) => {
+            (Code::FailedPrecondition, ErrorClass::Overtaken)
+        }
+        CommandError::Rejected(Rejection::Device(failure)) if failure.is_limited() => {
+            (Code::FailedPrecondition, ErrorClass::BlockedByLimit)
+        }
+        CommandError::Rejected(_) => (Code::FailedPrecondition, ErrorClass::Rejected),
+        CommandError::Offline(_) => (Code::DeadlineExceeded, ErrorClass::BoardOffline),
+        CommandError::Unknown(_) => (Code::DeadlineExceeded, ErrorClass::Unconfirmed),
+        CommandError::Cluster(error) => return error.clone().into(),
     };
-    ApiError::new(code, format!("{device}: {error}"))
-}
-
-/// Describes the client of a request to the device layer. `anonymous` is the name for a client
-/// without a credential.
-pub fn client(
-    api: &Api,
-    caller: &Caller,
-    exchange: &Exchange<'_>,
-    anonymous: &str,
-) -> CommandSender {
-    let is_local = matches!(caller, Caller::Trusted) && exchange.peer().is_loopback();
-    CommandSender { name: client_name(api, caller, anonymous), is_local }
+    ApiError::new(code, format!("{device}: {error}")).with_class(class)
 }
 
 /// Returns this board's view of all devices in the cluster.

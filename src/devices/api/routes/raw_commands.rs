@@ -9,11 +9,11 @@ use solder_api::CheckedWrite;
 use solder_base::types::{AlarmKind, Error, PutRequest, ReservePurpose};
 use solder_cluster::member::Applied;
 use solder_device_logic::{Command, DeviceName, Level, StoredCommand};
-use solder_device_runtime::{CommandRequest, CommandSender, IfOffline};
+use solder_device_runtime::{CommandRequest, CommandSender};
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Exchange, HandlerResult, View, bad_request, client,
-    client_name, send_command, view,
+    Api, ApiError, ApiResult, Caller, Exchange, HandlerResult, View, bad_request, client_name,
+    command_request, send_command, view,
 };
 use crate::api::keys::writes::DeviceWrites;
 
@@ -57,8 +57,8 @@ pub(crate) async fn execute_if_cut_off(
 
     let state = view(api)?.read_own().await.state(device);
     let command = StoredCommand::parse_for(command, state.as_ref()).map_err(bad_request)?.into();
-    let sender = client(api, caller, exchange, ANONYMOUS);
-    send_command(api, caller, device, &command, &sender, IfOffline::Fail).await?;
+    let request = command_request(api, caller, exchange, device.clone(), command, ANONYMOUS);
+    send_command(api, caller, &request).await?;
     Ok(true)
 }
 

@@ -14,6 +14,7 @@
 //! - `PUT` with `off keep`, or with `off` and `?keep`, holds the level against the output's rules
 //!   until the next command. `auto` lets the rules decide again.
 //! - `PUT` with `?when=back` lets an offline board execute the command when it is back online.
+//! - `GET /devices?ticket` returns a [`Ticket`], which a command can carry in a header.
 //! - `DELETE /devices/kitchen/lamp` withdraws a pending command.
 //!
 //! Clients that cannot send a body can use `?command=on` instead.
@@ -26,15 +27,16 @@ use solder_api::lists::{List, ListKind};
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
+use solder_client::client::TICKET_HEADER;
 use solder_device_logic::Overview;
-use solder_device_runtime::{Command, IfOffline, ReplyState, sensor_names};
+use solder_device_runtime::{Command, IfOffline, ReplyState, Ticket, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};
 
 use super::target::{CommandTarget, resolve_name};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, DEVICE_LIST, Exchange, HandlerError, HandlerResult,
-    ReadScope, bad_request, client, hide_unreadable, overview, send_command, view, waiting_device,
-    watch, withdraw,
+    ReadScope, bad_request, command_request, hide_unreadable, overview, send_command, view,
+    waiting_device, watch, withdraw,
 };
 use crate::api::keys::permissions::COMMAND_BYTES_MAX;
 
@@ -68,7 +70,12 @@ pub(crate) async fn handle(
 
 /// Sends all devices and boards, or with `?local` only this board.
 async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::parse_strict(exchange.query(), &["local", "watch", "now"])?;
+    let query = query::parse_strict(exchange.query(), &["local", "watch", "now", "ticket"])?;
+    if query.flag("ticket")? {
+        ReadScope::for_caller(api, caller).await?;
+        return send_json(exchange, json!({ "ticket": view(api)?.gateway().issue_ticket() })).await;
+    }
+
     let is_local = query.flag("local")?;
     if is_watch(&query)? {
         if is_local {
@@ -173,10 +180,13 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         Some(name) if matches!(caller, Caller::Trusted) => name,
         _ => "a client",
     };
-    let sender = client(api, caller, exchange, client_name);
     let command = Command::parse_for(&text, target.state()).map_err(bad_request)?;
 
-    let reply = send_command(api, caller, &target.device, &command, &sender, when).await?;
+    let mut request =
+        command_request(api, caller, exchange, target.device.clone(), command, client_name);
+    request.if_offline = when;
+    request.ticket = parse_ticket(api, exchange)?;
+    let reply = send_command(api, caller, &request).await?;
 
     // The notes read the store, which must not delay the command.
     let notes = target.dangling_notes(api, caller).await?;
@@ -216,6 +226,14 @@ async fn read_command(query: &Query, exchange: &mut Exchange<'_>) -> HandlerResu
         (None, true) => Ok(format!("{} keep", input::unquote(&text))),
         (Some(duration), false) => Ok(format!("{} for {duration}", input::unquote(&text))),
         (Some(_), true) => Err(bad_request("use either `for` or `keep`, not both").into()),
+    }
+}
+
+fn parse_ticket(api: &Api, exchange: &Exchange<'_>) -> ApiResult<Option<Ticket>> {
+    let Some(header) = exchange.header(TICKET_HEADER) else { return Ok(None) };
+    match view(api)?.gateway().parse_ticket(&String::from_utf8_lossy(header)) {
+        Some(ticket) => Ok(Some(ticket)),
+        None => Err(bad_request("the ticket is not valid. Get one from /devices?ticket")),
     }
 }
 

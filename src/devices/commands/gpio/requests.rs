@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_cli::Session;
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::{ClientError, ErrorClass, ErrorKind, Fault};
 use solder_device_logic::{Action, Command, DeviceName, DeviceState, Overview};
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -59,6 +59,18 @@ pub(super) fn request_error(error: ClientError) -> CliError {
             .with_code(ErrorCode::Unsupported);
     }
     error.into()
+}
+
+fn command_error(Fault { error, class, .. }: Fault) -> CliError {
+    let error = request_error(error);
+    match (class, error.code()) {
+        (ErrorClass::BoardOffline, _) => error.with_code(ErrorCode::BoardOffline),
+        (ErrorClass::BlockedByLimit, _) => error.with_code(ErrorCode::BlockedByLimit),
+        (ErrorClass::Unavailable, ErrorCode::OutcomeUnknown) => {
+            error.with_code(ErrorCode::Unavailable)
+        }
+        _ => error,
+    }
 }
 
 pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
@@ -113,7 +125,7 @@ async fn request(
     extra_time: Duration,
 ) -> CliResult<CommandResponse> {
     let device = session.client.device(name);
-    let response = device.send(method, parameters, extra_time).await.map_err(request_error)?;
+    let response = device.request(method, parameters, extra_time).await.map_err(command_error)?;
 
     let response: Value = serde_json::from_str(&response).unwrap_or_default();
     for note in response["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {

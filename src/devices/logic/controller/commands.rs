@@ -43,6 +43,11 @@ impl Controller {
                 .is_some_and(|output| output.settings().wires_only_when_cut_off)
     }
 
+    /// Tells whether the device has had a command at this time or later, from any board.
+    pub fn has_command_since(&self, name: &str, time: Duration) -> bool {
+        self.devices.get(name).is_some_and(|device| device.commanded_at() >= Some(time))
+    }
+
     /// Starts a command that was given on this board. [`Effect::Reply`] responds to it, unless it
     /// is rejected here.
     pub fn command(
@@ -55,7 +60,9 @@ impl Controller {
     ) -> Result<(), Failure> {
         let action = self.prepare_local(now, name, action, now)?;
         let cause = Cause::Command(by.to_owned(), None);
-        self.start_command(now, name, action, cause, Some(Waiter::Local(id)), Timing::Live)
+        self.start_command(now, name, action, cause, Some(Waiter::Local(id)), Timing::Live)?;
+        self.devices[name].overtake_remote_commands();
+        Ok(())
     }
 
     /// Like `command`, for a pigpio client. The reply does not wait until the level is saved.
@@ -152,6 +159,9 @@ impl Controller {
         self.check_allowed(now, name, action)?;
 
         self.devices.interlocks().retry_others(name);
+        if let Some(device) = self.devices.get_mut(name) {
+            device.record_command(now);
+        }
 
         if let Some(output) = self.devices.output_mut(name) {
             if timing == Timing::Live || !action.level().is_on() {
@@ -183,7 +193,17 @@ impl Controller {
             .filter(|device| device.exists())
             .ok_or(InvalidCommand::NoSuchDevice)?;
         let is_first = device.set_number(now, value, by, self.keys.consumers())?;
-        if device.is_set_point() && (is_first || device.saved().value != Some(value)) {
+        device.record_command(now);
+        if !device.is_set_point() {
+            return Ok(());
+        }
+
+        // Even a local command that repeats the value is saved, so that other boards learn of it.
+        let is_local = revision.is_none();
+        if is_local {
+            device.overtake_remote_commands();
+        }
+        if is_local || is_first || device.saved().value != Some(value) {
             device.save_set_point(
                 value,
                 revision,

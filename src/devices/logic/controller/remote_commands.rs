@@ -15,7 +15,8 @@
 //! A toggle is always claimed, and inverts the level that the output has when the claim succeeds.
 //!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
-//! has an unknown age.
+//! has an unknown age. A claimed command is also dropped as late if it has crossed a command that was
+//! given on this board, because its client may have given it up for that command.
 //!
 //! A client simulates a press by writing a level to an input's key `press`. The board passes it to
 //! the simulated line, and reports the outcome. Deleting the key releases the input.
@@ -95,7 +96,8 @@ impl Controller {
         let keys = self.keys.device(name);
         let claim = self.devices.get_mut(name)?.take_ended_claim(keys)?;
 
-        let PendingClaim { revision, command, cause, received_at, duplicates } = claim;
+        let PendingClaim { revision, command, cause, received_at, duplicates, is_overtaken } =
+            claim;
         let mut revisions = duplicates;
         revisions.push(revision);
 
@@ -105,7 +107,8 @@ impl Controller {
             return Some(revisions);
         }
 
-        let is_too_old = timing == Timing::Late || now > received_at + MAX_EVENT_AGE;
+        let is_too_old =
+            timing == Timing::Late || is_overtaken || now > received_at + MAX_EVENT_AGE;
         for revision in revisions {
             let outcome = if is_claimed {
                 self.start_claimed(now, name, command, cause.clone(), revision, is_too_old)
@@ -198,6 +201,7 @@ impl Controller {
             cause: Cause::Command(client, Some(revision)),
             received_at: now,
             duplicates: duplicates.to_vec(),
+            is_overtaken: device.has_unpublished_command(keys),
         });
         None
     }
@@ -320,6 +324,7 @@ impl Controller {
                 cause,
                 received_at: now,
                 duplicates,
+                is_overtaken: device.has_unpublished_command(keys),
             });
         }
         Ok(())

@@ -26,6 +26,11 @@ pub(super) fn check(
         return Err(OfflineError::NotSent { board: board.clone() }.into());
     }
 
+    // The write checks the ticket too, but a write that fails still costs a WAL block.
+    if request.ticket.is_some_and(|ticket| registry.command_revision(device) > ticket.revision) {
+        return Err(Rejection::Overtaken.into());
+    }
+
     if request.if_offline == IfOffline::Wait && is_pulse(registry, device, request.command) {
         return Err(Rejection::PulseCannotWait.into());
     }

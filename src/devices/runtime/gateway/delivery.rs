@@ -23,11 +23,14 @@ use solder_device_logic::{
 };
 
 use super::withdraw::{withdraw_command, withdraw_press, withdraw_unconfirmed};
-use super::{CommandRequest, CommandResult, Gateway, IfOffline};
+use super::{CommandRequest, CommandResult, Gateway, IfOffline, Ticket};
 use crate::{CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty};
 
 /// If its server dies, a command expires after between half of this time and all of it.
 const LEASE_TTL: Duration = Duration::from_secs(20);
+
+/// Each command that is given on the device's own board in the meantime can cost one retry.
+const LATE_RETRIES_MAX: usize = 3;
 
 /// The lease that this server's recent commands share.
 #[derive(Clone, Copy)]
@@ -44,6 +47,8 @@ pub(super) struct OutgoingCommand<'a> {
     pub(super) delivery: Delivery,
     /// The write fails with `Rejection::Busy` unless `set` still has this revision.
     pub(super) follows: Option<Revision>,
+    /// The write fails with `Rejection::Overtaken` if the device has had a command since.
+    pub(super) ticket: Option<Ticket>,
     /// The command must be in the store by this time. `None`: it may arrive late.
     pub(super) expires_at: Option<Instant>,
 }
@@ -95,7 +100,8 @@ impl<'a> OutgoingCommand<'a> {
         let may_be_late =
             *if_offline == IfOffline::Wait || command.makes_safe(registry.safe_level(device));
         let expires_at = if may_be_late { None } else { Some(request.expires_at()) };
-        OutgoingCommand { request, payload, delivery, follows, expires_at }
+        let ticket = request.ticket.filter(|_| matches!(payload, Payload::Set(_)));
+        OutgoingCommand { request, payload, delivery, follows, ticket, expires_at }
     }
 
     /// Checks that the command is still wanted, because each step before its write can stall.
@@ -136,10 +142,14 @@ impl<'a> OutgoingCommand<'a> {
             Payload::Press(level) => vec![put_part(KeyPart::Press, &level.to_string())],
         };
 
-        match self.follows {
+        let mut txn = match self.follows {
             Some(revision) => if_unchanged(device.key(&KeyPart::Set), revision, success),
             None => TxnRequest { success, ..TxnRequest::default() },
+        };
+        if let Some(ticket) = self.ticket {
+            txn.compare.extend(ticket.conditions(device));
         }
+        txn
     }
 }
 
@@ -148,9 +158,12 @@ impl Gateway<'_> {
     pub(super) async fn send(&self, outgoing: OutgoingCommand<'_>) -> CommandResult {
         let mut result = self.try_send(&outgoing).await;
         // `Late` means that the board has dropped the command as possibly too old, for example
-        // just after an outage. It has not executed the command, so a second attempt is safe unless
+        // just after an outage. It has not executed the command, so another attempt is safe unless
         // the command has expired.
-        if matches!(result, Ok((Outcome::Late, _))) {
+        for _ in 0..LATE_RETRIES_MAX {
+            if !matches!(result, Ok((Outcome::Late, _))) {
+                break;
+            }
             result = self.try_send(&outgoing).await;
         }
 
@@ -236,6 +249,7 @@ impl Gateway<'_> {
 
         match or(write, expired).await {
             Ok(committed) if committed.succeeded => Ok(committed.revision),
+            Ok(_) if outgoing.ticket.is_some() => Err(Rejection::Overtaken.into()),
             Ok(_) => Err(Rejection::Busy.into()),
             Err(
                 error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),

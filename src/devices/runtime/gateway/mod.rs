@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The gateway only chooses the route. The device's board decides what a command does.
-//! `solder_device_logic::remote` explains the protocol between the two boards.
+//! `solder_device_logic::remote` explains the protocol between the two boards, and `ticket` how a
+//! delayed command is kept from undoing a later one.
 //!
 //! A [reserve](solder_base::types::ReservePurpose) lets a command put an output at its safe level
 //! even if the store is full.
@@ -15,6 +16,7 @@
 mod admission;
 mod delivery;
 mod request;
+mod ticket;
 mod withdraw;
 
 use std::time::{Duration, Instant};
@@ -30,6 +32,8 @@ use solder_device_logic::{
 pub(super) use self::delivery::CommandLease;
 use self::delivery::{Delivery, OutgoingCommand, Payload};
 pub use self::request::{CommandRequest, CommandSender, IfOffline};
+pub use self::ticket::Ticket;
+pub(super) use self::ticket::TicketIssuer;
 use self::withdraw::withdraw_unconfirmed;
 pub(super) use self::withdraw::{Previous, restore_previous};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
@@ -64,8 +68,11 @@ impl Gateway<'_> {
         if request.is_replaced.get() {
             return Err(Rejection::Device(Failure::Replaced).into());
         }
+        // Only the store can tell whether the ticket of another process is still good.
+        let has_foreign_ticket = request.ticket.is_some_and(|ticket| ticket.issued_at.is_none());
+        let is_local = request.device.board == self.cluster().name() && !has_foreign_ticket;
         let agent = match self.view.agent() {
-            Some(agent) if request.device.board == self.cluster().name() => agent,
+            Some(agent) if is_local => agent,
             _ => return self.send_in_turn(request).await,
         };
 
@@ -82,6 +89,14 @@ impl Gateway<'_> {
             // always goes through the cluster.
             Command::Input(_) => self.send_in_turn(request).await,
         }
+    }
+
+    pub fn issue_ticket(&self) -> String {
+        self.view.0.tickets.issue(self.cluster().revision())
+    }
+
+    pub fn parse_ticket(&self, text: &str) -> Option<Ticket> {
+        self.view.0.tickets.parse(text)
     }
 
     /// Checks that a command for another board could be sent now, without sending it.
@@ -210,11 +225,15 @@ impl Gateway<'_> {
             Command::Number(value) => StoredCommand::Number(value),
         };
 
+        let mut ticket = request.ticket;
         if !admission::is_offline(registry, device) {
             let delivery = Delivery::choose(request);
             let outgoing = OutgoingCommand::new(registry, request, Payload::Set(stored), delivery);
             match self.send(outgoing).await {
-                Err(CommandError::Offline(_)) if request.if_offline == IfOffline::Wait => {}
+                // The withdrawal has changed `set`, so the ticket is no longer good.
+                Err(CommandError::Offline(_)) if request.if_offline == IfOffline::Wait => {
+                    ticket = None;
+                }
                 result => return result,
             }
         }
@@ -228,7 +247,7 @@ impl Gateway<'_> {
         };
         let queued =
             OutgoingCommand::new(registry, request, Payload::Set(stored), Delivery::Queued);
-        self.write_command(&OutgoingCommand { follows: None, ..queued }).await?;
+        self.write_command(&OutgoingCommand { follows: None, ticket, ..queued }).await?;
         Ok(CommandReply::waiting(stored, device.board.clone()))
     }
 

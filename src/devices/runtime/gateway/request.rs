@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use solder_device_logic::{Command, DeviceName};
 
+use super::Ticket;
+
 /// A command that has not reached the store or the agent after this time is dropped, because
 /// switching so late would surprise people.
 const COMMAND_AGE_MAX: Duration = Duration::from_secs(10);
@@ -25,6 +27,9 @@ pub struct CommandRequest {
     pub if_offline: IfOffline,
     /// The earliest time at which the client may have given the command.
     pub given_at: Instant,
+    /// The client has given up, so the command counts as expired.
+    pub is_abandoned: bool,
+    pub ticket: Option<Ticket>,
     /// Set this to keep the command from overtaking a newer one. It has no effect on a command
     /// that has already been sent.
     pub is_replaced: Cell<bool>,
@@ -39,12 +44,15 @@ impl CommandRequest {
             sender,
             if_offline: IfOffline::Fail,
             given_at: Instant::now(),
+            is_abandoned: false,
+            ticket: None,
             is_replaced: Cell::new(false),
         }
     }
 
     pub(crate) fn expires_at(&self) -> Instant {
-        self.given_at + COMMAND_AGE_MAX
+        let given_at = self.ticket.and_then(|ticket| ticket.issued_at).unwrap_or(self.given_at);
+        if self.is_abandoned { given_at } else { given_at + COMMAND_AGE_MAX }
     }
 }
 

@@ -158,7 +158,9 @@ impl ServiceAgent {
                 self.register(*definition, hosts)
             }
             ServiceRequest::Remove => self.remove(id),
-            ServiceRequest::RemoveTemporary => self.remove_temporary(id),
+            ServiceRequest::RemoveTemporary { registrant } => {
+                self.remove_temporary(id, &registrant)
+            }
             ServiceRequest::AddCheck(check) => self.add_check(id, *check, hosts),
             ServiceRequest::RemoveCheck(check) => self.remove_check(id, &check),
             ServiceRequest::Heartbeat => self.report(id, None, Status::Passing, ""),
@@ -284,10 +286,13 @@ impl ServiceAgent {
     }
 
     /// The drain stays, because restarting the command is often part of the maintenance.
-    fn remove_temporary(&mut self, id: &str) -> Result<(), ServiceError> {
+    fn remove_temporary(&mut self, id: &str, registrant: &str) -> Result<(), ServiceError> {
         let service = self.find_removable(id)?;
         if !service.is_temporary {
             return Err(ServiceError::NotTemporary { name: id.to_owned() });
+        }
+        if !registrant.is_empty() && service.definition().registrant != registrant {
+            return Err(ServiceError::Replaced { name: id.to_owned() });
         }
 
         self.stop(&service.id.id);

@@ -56,6 +56,9 @@ pub struct Definition {
     /// The instance is not saved, so it does not survive a restart.
     #[serde(skip_serializing_if = "is_default")]
     pub temporary: bool,
+    /// Identifies the program that has added a temporary instance. Empty for older clients.
+    #[serde(skip_serializing_if = "is_default")]
+    pub registrant: String,
     /// `address` may be a loopback address. Only Consul's API sets this.
     #[serde(skip_serializing_if = "is_default")]
     pub allows_loopback: bool,

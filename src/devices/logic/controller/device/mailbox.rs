@@ -25,6 +25,10 @@ pub(super) struct Mailbox {
     /// A command in the next snapshot may be older than the reload that gave the output its name,
     /// or than a command that was lost with the durable file.
     distrusts_snapshot: bool,
+    /// When the last command has started, wherever it was given.
+    commanded_at: Option<Duration>,
+    /// The version of the saved state before the last command that was given on this board.
+    version_before_local: Option<u64>,
     /// Outcomes that the cluster does not have yet.
     outcomes: BTreeMap<u64, Outcome>,
 }
@@ -82,6 +86,8 @@ pub(crate) struct PendingClaim {
     pub(crate) received_at: Duration,
     /// The commands that this one has overwritten and absorbed. They share its result.
     pub(crate) duplicates: Vec<Revision>,
+    /// A command that was given on this board may be newer.
+    pub(crate) is_overtaken: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -107,6 +113,27 @@ impl Device {
 
         self.outbox.hold_until(Duration::ZERO);
         self.mark_changed(Urgency::Immediate);
+    }
+
+    pub(crate) fn record_command(&mut self, now: Duration) {
+        self.mailbox.commanded_at = Some(now);
+    }
+
+    pub(crate) fn commanded_at(&self) -> Option<Duration> {
+        self.mailbox.commanded_at
+    }
+
+    /// Call this for a command that was given on this board. A command in `set` may be older until
+    /// the cluster has the state that results.
+    pub(crate) fn overtake_remote_commands(&mut self) {
+        self.mailbox.version_before_local = Some(self.saved.version);
+        if let Some(claim) = &mut self.mailbox.claim {
+            claim.is_overtaken = true;
+        }
+    }
+
+    pub(crate) fn has_unpublished_command(&self, keys: &DeviceKeys) -> bool {
+        self.mailbox.version_before_local >= Some(keys.saved_version())
     }
 
     pub(crate) fn has_received(&self, revision: Revision) -> bool {
