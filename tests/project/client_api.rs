@@ -16,7 +16,7 @@ use solder::rpc::*;
 use solder::tls::{ClientCertificate, Trust};
 use solder::types::{Bytes, NodeId};
 
-use super::files::sources_without_tests;
+use super::files::{read, sources_without_tests};
 
 /// A released program, which must compile without any change.
 #[expect(dead_code)]
@@ -137,6 +137,49 @@ fn every_request_has_a_pinned_response_type() {
         }
     }
     assert!(unmatched.is_empty(), "found no declaration of {unmatched:?}");
+}
+
+/// Returns the types that a source file declares with `message!` or `oneof!` as exhaustive.
+fn exhaustive_messages(code: &str) -> Vec<&str> {
+    let mut names = Vec::new();
+    for start in ["\nmessage! { exhaustive:", "\noneof! {"] {
+        for rest in code.split(start).skip(1) {
+            let (block, _) = rest.split_once("\n}").expect("the end of the block");
+            if block.contains("#[non_exhaustive]") {
+                assert!(start.contains("oneof"), "declare these in a plain `message!`: {block}");
+                continue;
+            }
+
+            let declarations = block.lines().filter_map(|line| line.split_once(" {"));
+            let declarations = declarations.filter(|(head, _)| !head.contains("//"));
+            names.extend(declarations.filter_map(|(head, _)| head.split_whitespace().last()));
+        }
+    }
+    names
+}
+
+/// A new field in an exhaustive message would need a second type.
+#[test]
+fn only_released_messages_are_exhaustive() {
+    let released = read("tests/project/client_api.txt");
+    let modules = read("src/client/rpc/mod.rs");
+
+    let mut count = 0;
+    for (file, code) in sources_without_tests("src/client/rpc") {
+        let module = file.file_stem().unwrap().to_str().unwrap();
+        let is_public = modules.contains(&format!("pub mod {module};"));
+        let prefix = if is_public { format!("rpc::{module}") } else { "rpc".to_owned() };
+
+        for name in exhaustive_messages(&code) {
+            assert!(
+                released.contains(&format!("\n{prefix}::{name}: ")),
+                "{prefix}::{name} is new, so it must be #[non_exhaustive]. Declare a struct in a \
+                 `message!` without `exhaustive:`"
+            );
+            count += 1;
+        }
+    }
+    assert!(count > 100, "found only {count} exhaustive messages");
 }
 
 /// Compiles only if the type has these traits, and all auto traits.

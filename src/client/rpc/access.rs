@@ -22,7 +22,7 @@ calls! {
     "/v3/cluster/access/own" = Read CLUSTER.AccessOwn: AccessOwnRequest => AccessOwnResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Creates an access token.
     pub struct AccessNewRequest {
         name: String = 1,

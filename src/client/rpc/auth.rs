@@ -47,7 +47,7 @@ calls! {
         AuthRoleRevokePermissionRequest => AuthChangeResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Enables authentication with users and roles.
     pub struct AuthEnableRequest {}
 

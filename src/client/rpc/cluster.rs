@@ -39,7 +39,7 @@ calls! {
         ClusterIdentityRequest => ClusterIdentityResponse;
 }
 
-message! {
+message! { exhaustive:
     pub struct Member {
         id: u64 = 1 "ID",
         name: String = 2,
@@ -203,15 +203,18 @@ message! {
     /// Asks for the random number that tells this cluster from others with the same cluster ID.
     /// Solder extension.
     pub struct ClusterIdentityRequest {}
+}
 
-    #[non_exhaustive]
+message! {
     pub struct ClusterIdentityResponse {
         header: Option<ResponseHeader> = 1,
         /// Changes when the cluster is restored. 0 if the cluster was founded with a static list of
         /// several members, or by an older version.
         identity: u64 = 2,
     }
+}
 
+message! { exhaustive:
     /// Asks for the replication lag of each member. Solder extension.
     pub struct ClusterPositionsRequest {}
 

@@ -19,10 +19,8 @@ calls! {
 message! {
     /// Asks a member for the conditions that it knows of locally. It responds immediately, with or
     /// without a leader.
-    #[non_exhaustive]
     pub struct ConditionsRequest {}
 
-    #[non_exhaustive]
     pub struct ConditionsResponse {
         header: Option<ResponseHeader> = 1,
         conditions: Vec<Condition> = 2,
@@ -31,7 +29,6 @@ message! {
     /// Something that an operator should know.
     #[derive(Serialize, Deserialize)]
     #[serde(default)]
-    #[non_exhaustive]
     pub struct Condition {
         code: String = 1,
         /// `error`, `warning` or `info`.

@@ -13,7 +13,7 @@ use super::Value;
 use super::message::{Field, Form, Message};
 use super::visitor::{self, JsonMember};
 
-message! {
+message! { exhaustive:
     /// The body of an error response. etcd's current gateway sends `code` and `message`. Its
     /// previous gateway also sent `error`, which some clients still read.
     pub struct Failure {

@@ -16,7 +16,7 @@ calls! { streams:
     "" = ServerStream HEALTH.Watch: HealthCheckRequest => HealthCheckResponse;
 }
 
-message! {
+message! { exhaustive:
     pub struct HealthCheckRequest {
         service: String = 1,
     }

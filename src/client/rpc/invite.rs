@@ -18,7 +18,7 @@ calls! {
         InviteRevokeRequest => InviteRevokeResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Creates an invitation.
     pub struct InviteRequest {
         /// The lifetime in seconds. 0 means that the invitation never expires.

@@ -29,7 +29,7 @@ calls! {
     "/v3/kv/compaction" = Write KV.Compact: CompactionRequest => CompactionResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Identifies the member that responded, and the store's revision at that time.
     pub struct ResponseHeader {
         cluster_id: u64 = 1,
@@ -144,7 +144,7 @@ fn member_base64(out: &mut Vec<u8>, key: &str, bytes: &[u8]) {
     }
 }
 
-message! {
+message! { exhaustive:
     /// Reads a key or a range of keys.
     pub struct RangeRequest {
         key: Bytes = 1,
@@ -231,7 +231,7 @@ oneof! {
     }
 }
 
-message! {
+message! { exhaustive:
     /// Runs a transaction: the operations in `success` if all comparisons hold, and otherwise those
     /// in `failure`.
     pub struct TxnRequest {
@@ -250,7 +250,7 @@ oneof! {
     }
 }
 
-message! {
+message! { exhaustive:
     pub struct TxnResponse {
         header: Option<ResponseHeader> = 1,
         succeeded: bool = 2,
@@ -267,7 +267,7 @@ oneof! {
     }
 }
 
-message! {
+message! { exhaustive:
     /// Discards the history before a revision.
     pub struct CompactionRequest {
         revision: i64 = 1,

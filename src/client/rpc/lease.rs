@@ -29,7 +29,7 @@ calls! { streams:
         LeaseKeepAliveRequest => LeaseKeepAliveResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Creates a lease. Keys that use the lease are deleted when it expires.
     pub struct LeaseGrantRequest {
         /// The lifetime in seconds.

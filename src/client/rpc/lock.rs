@@ -23,7 +23,7 @@ calls! { streams:
     "/v3/election/observe" = ServerStream ELECTION.Observe: LeaderRequest => LeaderResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Waits for a lock and acquires it. The lock is held until it is unlocked or its lease ends.
     pub struct LockRequest {
         name: Bytes = 1,

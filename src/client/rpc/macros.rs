@@ -137,7 +137,51 @@ macro_rules! debug_value {
 /// differs from the Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered
 /// from 1001. A oneof field has the number 0, because its variants have their own numbers. The
 /// first paragraph of each doc comment appears in `docs/openapi.json`.
+///
+/// The structs are `#[non_exhaustive]`, so they can get more fields. Other crates cannot write a
+/// struct expression for them, so each field has a setter of the same name:
+///
+/// ```text
+/// RelayRequest::default().id(7).action(RelayAction::Status)
+/// ```
+///
+/// A list that starts with `exhaustive:` is only for the messages that were released without that
+/// attribute. Programs may name all their fields, so they can never change.
 macro_rules! message {
+    (exhaustive: $($structs:tt)*) => {
+        message_structs! { $($structs)* }
+    };
+
+    ($(
+        $(#[$($doc:tt)*])*
+        pub struct $Name:ident {
+            $(
+                $(#[$($field_doc:tt)*])*
+                $field:ident: $Type:ty = $number:literal $($proto:literal)?,
+            )*
+        }
+    )*) => {$(
+        message_structs! {
+            $(#[$($doc)*])*
+            #[non_exhaustive]
+            pub struct $Name {
+                $($(#[$($field_doc)*])* $field: $Type = $number $($proto)?,)*
+            }
+        }
+
+        impl $Name {$(
+            #[doc = concat!("Sets the field `", stringify!($field), "`.")]
+            #[must_use]
+            pub fn $field(mut self, $field: $Type) -> Self {
+                self.$field = $field;
+                self
+            }
+        )*}
+    )*};
+}
+
+/// Generates the structs of `message!`, with their codecs and schemas.
+macro_rules! message_structs {
     ($(
         $(#[$($doc:tt)*])*
         pub struct $Name:ident {

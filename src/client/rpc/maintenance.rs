@@ -34,7 +34,7 @@ calls! { streams:
         FullSnapshotRequest => SnapshotResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Lists, raises or clears alarms.
     pub struct AlarmRequest {
         action: AlarmAction = 1,
@@ -98,7 +98,7 @@ impl StatusResponse {
     }
 }
 
-message! {
+message! { exhaustive:
     /// Defragments the database of the member that receives the request.
     pub struct DefragmentRequest {}
 

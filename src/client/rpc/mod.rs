@@ -21,6 +21,9 @@
 //! Each file of messages starts by declaring its calls, with their routes and their request and
 //! response types (see `call`). `proto` implements the protobuf form, for gRPC.
 //!
+//! A message that is `#[non_exhaustive]` can get more fields. To build it, start from its default
+//! and call the setters, which are named after the fields.
+//!
 //! This module only encodes and decodes. It does no I/O, and does not interpret messages or define
 //! the store's errors.
 

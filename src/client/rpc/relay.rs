@@ -12,7 +12,6 @@ message! {
     ///
     /// This reaches members that serve only local clients. The request needs the same permissions
     /// as if it were sent to that member. Solder extension.
-    #[non_exhaustive]
     pub struct RelayRequest {
         /// The member that runs the request.
         id: u64 = 1 "ID",
@@ -26,7 +25,6 @@ message! {
     }
 
     /// Has only the fields that belong to the request's action.
-    #[non_exhaustive]
     pub struct RelayResponse {
         header: Option<ResponseHeader> = 1,
         /// For `HEALTH`: the active alarms.

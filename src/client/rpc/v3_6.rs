@@ -8,7 +8,7 @@ calls! {
         StatusRequest => StatusResponse;
 }
 
-message! {
+message! { exhaustive:
     /// Returns the status of the member that receives the request.
     pub struct StatusRequest {}
 

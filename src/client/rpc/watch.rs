@@ -29,7 +29,7 @@ oneof! {
     }
 }
 
-message! {
+message! { exhaustive:
     pub struct WatchCreateRequest {
         key: Bytes = 1,
         range_end: Bytes = 2,

@@ -43,10 +43,8 @@ impl UnaryHandler for rpc::ClusterIdentityRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterIdentityResponse> {
-        let mut response = rpc::ClusterIdentityResponse::default();
-        response.identity = api.member.founder_hash().await?.unwrap_or(0);
-        response.header = header(api);
-        Ok(response)
+        let identity = api.member.founder_hash().await?.unwrap_or(0);
+        Ok(rpc::ClusterIdentityResponse::default().header(header(api)).identity(identity))
     }
 }
 

@@ -112,11 +112,8 @@ pub(crate) fn relay_request(id: u64, action: RelayAction, session: &Session) -> 
     // The board gives up before this client does, so that its explanation arrives.
     let timeout = session.client.options().command_timeout.mul_f64(0.9);
 
-    let mut request = RelayRequest::default();
-    request.id = id;
-    request.action = action;
-    request.timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
-    request
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+    RelayRequest::default().id(id).action(action).timeout_ms(timeout_ms)
 }
 
 /// Whether a request could not be relayed because the server lacks that call, as etcd does.
