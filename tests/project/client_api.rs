@@ -102,6 +102,7 @@ const CALLS: &[&str] = pin_responses! { call:
     StatusRequest => StatusResponse,
     TxnRequest => TxnResponse,
     UnlockRequest => UnlockResponse,
+    v3_6::HashKVRequest => v3_6::HashKVResponse,
     v3_6::StatusRequest => v3_6::StatusResponse,
 };
 
@@ -111,6 +112,7 @@ const STREAMS: &[&str] = pin_responses! { stream:
     LeaderRequest => LeaderResponse,
     LeaseKeepAliveRequest => LeaseKeepAliveResponse,
     WatchRequest => WatchResponse,
+    v3_6::FullSnapshotRequest => v3_6::SnapshotResponse,
 };
 
 /// Returns the request types in the `calls!` blocks of a source file.

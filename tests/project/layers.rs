@@ -93,6 +93,7 @@ const LAYERS: &[LayeredDir] = &[
                 "key_writes",
                 "pacer",
                 "peers",
+                "API_VERSION",
                 "CLUSTER_VERSION",
                 "SERVER_VERSION",
                 "LARGE_VALUE_BYTES",

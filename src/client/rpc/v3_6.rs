@@ -1,11 +1,20 @@
 //! Messages with the fields that etcd 3.6 added. They are separate types, because a new field in
 //! an existing struct would break the programs that construct it.
 
+use solder_common::types::Bytes;
+
 use super::{ResponseHeader, Wear};
 
 calls! {
     "/v3/maintenance/status" = Read MAINTENANCE.Status:
         StatusRequest => StatusResponse;
+    "/v3/maintenance/hashkv" = Read MAINTENANCE.HashKV:
+        HashKVRequest => HashKVResponse;
+}
+
+calls! { streams:
+    "/v3/maintenance/snapshot" = ServerStream MAINTENANCE.Snapshot:
+        FullSnapshotRequest => SnapshotResponse;
 }
 
 message! { exhaustive:
@@ -40,5 +49,36 @@ message! { exhaustive:
     pub struct DowngradeInfo {
         enabled: bool = 1,
         target_version: String = 2 "targetVersion",
+    }
+}
+
+message! {
+    /// Returns a hash of the keys and their history up to a revision.
+    pub struct HashKVRequest {
+        revision: i64 = 1,
+    }
+
+    pub struct HashKVResponse {
+        header: Option<ResponseHeader> = 1,
+        hash: u32 = 2,
+        compact_revision: i64 = 3,
+        /// The last revision that the hash includes.
+        hash_revision: i64 = 4,
+    }
+
+    /// Downloads a snapshot of the store.
+    ///
+    /// The snapshot includes the cluster's invitations if `authority`, a Solder extension, is a
+    /// valid proof from `CaBackup::proof`.
+    pub struct FullSnapshotRequest {
+        authority: Bytes = 1001,
+    }
+
+    pub struct SnapshotResponse {
+        header: Option<ResponseHeader> = 1,
+        remaining_bytes: u64 = 2,
+        blob: Bytes = 3,
+        /// The etcd version whose data model the store has. The snapshot has Solder's own format.
+        version: String = 4,
     }
 }

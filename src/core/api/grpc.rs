@@ -2,12 +2,10 @@
 //! the same port.
 
 use solder_base::types::AuthError;
-use solder_client::rpc::v3_6::StatusRequest;
-use solder_cluster::auth::Need;
 use solder_http::{Closed, ResponseHeaders, Stream};
 
 use super::Api;
-use super::auth::{Caller, Needs, UserRule, authorization};
+use super::auth::{Caller, authorization};
 use super::calls::{self, Endpoint};
 use super::codec::{ApiError, ApiResult, Code, GrpcCall, status};
 use super::routes::Route;
@@ -66,6 +64,9 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
 }
 
 /// Finds the method that `path` names. A standalone discovery server has no gRPC methods.
+///
+/// An unknown method is `Unimplemented` for every client, with or without a credential. On that
+/// code, Kubernetes falls back from etcd 3.7's `RangeStream` to `Range`.
 fn find_endpoint(api: &Api, path: &str) -> ApiResult<&'static Endpoint> {
     match calls::find_method(path) {
         Some(endpoint) if !api.options.discovery.standalone => Ok(endpoint),
@@ -80,15 +81,6 @@ async fn serve_until_revoked(
     caller: &Caller,
     grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
-    // Before 3.5.32, etcd required the root role for `Status`. Solder's JSON API does not require
-    // it, so only gRPC behaves as etcd clients expect.
-    if endpoint.handles::<StatusRequest>() && matches!(caller, Caller::User(_)) {
-        let needs = || Needs::of(Need::Authenticated).for_users(UserRule::RootRole);
-        if let Err(error) = api.authorize_with(caller, needs).await {
-            return grpc.finish(Err(&error));
-        }
-    }
-
     let serving = api.serve_grpc_call(endpoint, caller, grpc);
     match api.until_revoked(caller, endpoint.is_authorized_once(), serving).await {
         Some(result) => result,

@@ -94,10 +94,13 @@ use self::routes::Route;
 pub use self::routes::{Credentials, ExtensionRoute, paths, strip_segment};
 
 /// The etcd version whose API Solder implements.
-pub const SERVER_VERSION: &str = "3.5.30";
+pub const SERVER_VERSION: &str = "3.6.16";
 
-/// etcd's cluster version if all members have that version.
-const CLUSTER_VERSION: &str = "3.5.0";
+/// `SERVER_VERSION` without its patch number.
+pub const API_VERSION: &str = "3.6";
+
+/// etcd's cluster version and storage version if all members have `SERVER_VERSION`.
+const CLUSTER_VERSION: &str = "3.6.0";
 
 /// What etcd's gRPC server accepts in addition to the request itself.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;

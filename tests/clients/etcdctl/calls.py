@@ -80,7 +80,7 @@ def normalize(args: list[str], output: bytes) -> str:
         (r"\b[0-9a-f]{12,16}\b", "HEX"),
         # etcdctl pads IDs to 16 characters with spaces, and one random ID in 16 is shorter.
         (r"(Member|cluster) +HEX", r"\1 HEX"),
-        (r"\b3\.5\.\d+\b", "3.5.N"),
+        (r"\b(3\.[56])\.\d+\b", r"\1.N"),
         (r'("raft_term":|"ttl":)\d+', r"\1N"),
         (r'("(?:RaftTerm|DBSize|RaftIndex|RaftAppliedIndex)" : )\d+', r"\1N"),
         (r"(took = |took |remaining\()[\d.]+[mµn]?s", r"\1N"),

@@ -69,7 +69,7 @@ fn prints_etcds_version_first() {
 
     let stdout = solder_as_etcd(&dir).ok("--version");
 
-    assert!(stdout.starts_with("etcd Version: 3.5."), "{stdout}");
+    assert!(stdout.starts_with("etcd Version: 3.6."), "{stdout}");
 }
 
 #[test]

@@ -86,24 +86,13 @@ impl Api {
     ///
     /// For a user, success also enables the request's writes: see `authorize_user`.
     pub async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
-        let is_unmapped = needs.is_unmapped;
-        let result = match caller {
+        match caller {
             Caller::Trusted => Ok(()),
             Caller::AccessToken(grant) => self.authorize_token(grant, needs).await,
             // Boxed, because most requests never come here.
             Caller::User(user) => Box::pin(self.authorize_user(user, needs)).await,
             Caller::Unauthenticated(_) if needs.user_rule == UserRule::NoLogin => Ok(()),
             Caller::Unauthenticated(error) => Err(ApiError::clone(error)),
-        };
-
-        // For a few maintenance calls, etcd does not map authorization errors to gRPC codes.
-        // `unmapped` imitates that: the code becomes `Unknown`, and the message starts with
-        // "auth:". etcd has no access tokens, so their errors keep their codes.
-        match caller {
-            Caller::User(_) | Caller::Unauthenticated(_) if is_unmapped => {
-                result.map_err(|error| error.unmapped("auth"))
-            }
-            _ => result,
         }
     }
 

@@ -20,9 +20,6 @@ pub struct Needs {
     /// Describes the length limit that one of the request's values exceeds. Such a limit applies
     /// only to limited access tokens.
     pub exceeded_limit: Option<String>,
-    /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the
-    /// code `Unknown`.
-    pub is_unmapped: bool,
 }
 
 /// What a request does to the keys that are attached to a lease.
@@ -94,12 +91,7 @@ impl Needs {
         Needs { uses_quota: true, ..self }
     }
 
-    /// Gives users' authorization errors the code `Unknown`, as etcd does for this call.
-    pub(crate) fn unmapped(self) -> Needs {
-        Needs { is_unmapped: true, ..self }
-    }
-
-    /// Adds the needs of a nested operation. Its `user_rule` and `is_unmapped` are ignored.
+    /// Adds the needs of a nested operation. Its `user_rule` is ignored.
     pub(crate) fn merge(mut self, part: Needs) -> Needs {
         self.needs.extend(part.needs);
         self.leases.extend(part.leases);

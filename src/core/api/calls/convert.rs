@@ -11,6 +11,8 @@ use solder_client::rpc::{self, CompareOperand, CompareTarget, RequestOp};
 use solder_cluster::member;
 use solder_mvcc::store::{self, RecordRef, RevRecord};
 
+use crate::codec::{ApiError, ApiResult};
+
 pub(crate) fn header(header: member::Header) -> rpc::ResponseHeader {
     rpc::ResponseHeader {
         cluster_id: header.cluster.0,
@@ -43,21 +45,23 @@ pub(crate) fn key_value_ref(record: RecordRef<'_>) -> rpc::KeyValueAt<'_> {
     }
 }
 
-pub(crate) fn range(request: rpc::RangeRequest) -> RangeRequest {
+pub(crate) fn range(request: rpc::RangeRequest) -> ApiResult<RangeRequest> {
     let sort_order = match request.sort_order {
-        rpc::SortOrder::None | rpc::SortOrder::Unknown(_) => SortOrder::None,
+        rpc::SortOrder::None => SortOrder::None,
         rpc::SortOrder::Ascend => SortOrder::Ascend,
         rpc::SortOrder::Descend => SortOrder::Descend,
+        rpc::SortOrder::Unknown(_) => return Err(ApiError::bad_sort_option()),
     };
     let sort_target = match request.sort_target {
-        rpc::SortTarget::Key | rpc::SortTarget::Unknown(_) => SortTarget::Key,
+        rpc::SortTarget::Key => SortTarget::Key,
         rpc::SortTarget::Version => SortTarget::Version,
         rpc::SortTarget::Create => SortTarget::Create,
         rpc::SortTarget::Mod => SortTarget::Mod,
         rpc::SortTarget::Value => SortTarget::Value,
+        rpc::SortTarget::Unknown(_) => return Err(ApiError::bad_sort_option()),
     };
 
-    RangeRequest {
+    Ok(RangeRequest {
         range: KeyRange::new(request.key, request.range_end),
         limit: request.limit,
         revision: Revision(request.revision),
@@ -69,7 +73,7 @@ pub(crate) fn range(request: rpc::RangeRequest) -> RangeRequest {
         max_mod_revision: Revision(request.max_mod_revision),
         min_create_revision: Revision(request.min_create_revision),
         max_create_revision: Revision(request.max_create_revision),
-    }
+    })
 }
 
 pub(crate) fn put(request: rpc::PutRequest) -> PutRequest {
@@ -92,7 +96,7 @@ pub(crate) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRangeReque
 
 /// Converts and validates a transaction. Like etcd, it reports the first error in the request:
 /// `TooManyOps`, an invalid comparison or operation, or `KeyNotFound` for an empty operation.
-pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
+pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> ApiResult<TxnRequest> {
     // The longest of the three lists counts towards the limit.
     let op_count = request.compare.len().max(request.success.len()).max(request.failure.len());
     // A nested transaction may use the operations that its parent has left.
@@ -105,14 +109,14 @@ pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest
     })
 }
 
-fn txn_branch(ops: Vec<RequestOp>, ops_max: usize) -> Result<Vec<TxnOp>, Error> {
+fn txn_branch(ops: Vec<RequestOp>, ops_max: usize) -> ApiResult<Vec<TxnOp>> {
     ops.into_iter().map(|op| txn_op(op, ops_max)).collect()
 }
 
-fn txn_op(op: RequestOp, ops_max: usize) -> Result<TxnOp, Error> {
+fn txn_op(op: RequestOp, ops_max: usize) -> ApiResult<TxnOp> {
     let op = match op {
-        RequestOp::None => return Err(Error::KeyNotFound),
-        RequestOp::Range(request) => TxnOp::Range(range(request)),
+        RequestOp::None => return Err(Error::KeyNotFound.into()),
+        RequestOp::Range(request) => TxnOp::Range(range(request)?),
         RequestOp::Put(request) => TxnOp::Put(put(request)),
         RequestOp::DeleteRange(request) => TxnOp::DeleteRange(delete_range(request)),
         RequestOp::Txn(request) => TxnOp::Txn(Box::new(txn(request, ops_max)?)),
@@ -184,7 +188,7 @@ pub(crate) fn alarm_type(kind: AlarmKind) -> rpc::AlarmType {
 mod tests {
     use super::*;
 
-    fn parse_txn(body: &str, ops_max: usize) -> Result<TxnRequest, Error> {
+    fn parse_txn(body: &str, ops_max: usize) -> ApiResult<TxnRequest> {
         txn(rpc::decode(body.as_bytes()).unwrap(), ops_max)
     }
 
@@ -220,8 +224,8 @@ mod tests {
         };
 
         assert!(parse_txn(&nested(3), 4).is_ok());
-        assert_eq!(parse_txn(&nested(4), 4), Err(Error::TooManyOps));
-        assert_eq!(parse_txn(r#"{"compare":[{},{},{}]}"#, 2), Err(Error::TooManyOps));
+        assert_eq!(parse_txn(&nested(4), 4), Err(Error::TooManyOps.into()));
+        assert_eq!(parse_txn(r#"{"compare":[{},{},{}]}"#, 2), Err(Error::TooManyOps.into()));
     }
 
     #[test]
@@ -237,7 +241,7 @@ mod tests {
         ];
 
         for (body, error) in cases {
-            assert_eq!(parse_txn(body, 128), Err(error), "{body}");
+            assert_eq!(parse_txn(body, 128), Err(error.into()), "{body}");
         }
     }
 }

@@ -36,7 +36,7 @@ impl RawUnaryHandler for rpc::RangeRequest {
             return Err(Error::IsLearner.into());
         }
 
-        let request = convert::range(self);
+        let request = convert::range(self)?;
         store::check_range(&request)?;
 
         let reader = Box::new(api.member.range(request, serializable).await?);

@@ -5,8 +5,7 @@
 //! a full or corrupt store.
 //!
 //! Each handler's `needs` gives the permission that an access token must have, and `for_users` adds
-//! etcd's rule for users with passwords. `unmapped` reports their denial with the code `Unknown`,
-//! as etcd does for that call. A handler without `needs` is for operators only.
+//! etcd's rule for users with passwords. A handler without `needs` is for operators only.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -27,7 +26,7 @@ use super::{
     UnaryHandler, UserRule, convert,
 };
 use crate::codec::text::bad_request;
-use crate::{CLUSTER_VERSION, SERVER_VERSION};
+use crate::{API_VERSION, CLUSTER_VERSION, SERVER_VERSION};
 
 impl UnaryHandler for v3_6::StatusRequest {
     fn needs(&self) -> Needs {
@@ -154,10 +153,6 @@ fn to_rpc_alarm(member: NodeId, kind: AlarmKind) -> rpc::AlarmMember {
 }
 
 impl UnaryHandler for rpc::DefragmentRequest {
-    fn needs(&self) -> Needs {
-        Needs::manage().unmapped()
-    }
-
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DefragmentResponse> {
         api.member.maintenance().defragment().await.map_err(ApiError::unknown)?;
         Ok(rpc::DefragmentResponse::default())
@@ -166,7 +161,7 @@ impl UnaryHandler for rpc::DefragmentRequest {
 
 impl UnaryHandler for rpc::HashRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Read(KeyRange::all())).for_users(UserRule::RootRole).unmapped()
+        Needs::of(Need::Read(KeyRange::all())).for_users(UserRule::RootRole)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashResponse> {
@@ -176,12 +171,12 @@ impl UnaryHandler for rpc::HashRequest {
     }
 }
 
-impl UnaryHandler for rpc::HashKVRequest {
+impl UnaryHandler for v3_6::HashKVRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Read(KeyRange::all())).for_users(UserRule::RootRole).unmapped()
+        Needs::of(Need::Read(KeyRange::all())).for_users(UserRule::RootRole)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashKVResponse> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<v3_6::HashKVResponse> {
         let revision = Revision(self.revision);
         let found = match api.hash_cache.find(revision) {
             Some(cached) => cached,
@@ -192,11 +187,11 @@ impl UnaryHandler for rpc::HashKVRequest {
             }
         };
 
-        Ok(rpc::HashKVResponse {
-            header: Some(api.header()),
-            hash: client_hash(found.hash),
-            compact_revision: found.compact_revision.0,
-        })
+        Ok(v3_6::HashKVResponse::default()
+            .header(Some(api.header()))
+            .hash(client_hash(found.hash))
+            .compact_revision(found.compact_revision.0)
+            .hash_revision(found.revision.0))
     }
 }
 
@@ -238,42 +233,45 @@ impl UnaryHandler for rpc::MoveLeaderRequest {
     }
 }
 
-/// The only major and minor version that etcd 3.5 can be downgraded to.
-const DOWNGRADE_TARGET: [u32; 2] = [3, 4];
+/// The only major and minor version that etcd 3.6 can be downgraded to.
+const DOWNGRADE_TARGET: [u32; 2] = [3, 5];
 
 /// Validates the request as etcd does, but never downgrades: there is no older data format to
 /// return to.
 impl UnaryHandler for rpc::DowngradeRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DowngradeResponse> {
-        if self.action == DowngradeAction::Cancel {
-            return Err(ApiError::downgrade_none().into());
+        match self.action {
+            DowngradeAction::Validate => check_downgrade_target(&self.version)?,
+            // As in etcd, this succeeds even though there is no downgrade to cancel.
+            DowngradeAction::Cancel => {}
+            DowngradeAction::Enable | DowngradeAction::Unknown(_) => {
+                check_downgrade_target(&self.version)?;
+                return Err(ApiError::unimplemented().into());
+            }
         }
-
-        let numbers: Option<Vec<u32>> =
-            self.version.split('.').map(|number| number.parse().ok()).collect();
-        let Some(&[major, minor, _patch]) = numbers.as_deref() else {
-            return Err(bad_request("etcdserver: wrong downgrade target version format").into());
-        };
-        if [major, minor] != DOWNGRADE_TARGET {
-            return Err(bad_request("etcdserver: invalid downgrade target version").into());
-        }
-
-        if self.action != DowngradeAction::Validate {
-            return Err(ApiError::unimplemented().into());
-        }
-        Ok(rpc::DowngradeResponse {
-            header: Some(api.header()),
-            version: CLUSTER_VERSION.to_owned(),
-        })
+        Ok(rpc::DowngradeResponse { header: Some(api.header()), version: API_VERSION.to_owned() })
     }
+}
+
+/// Accepts `DOWNGRADE_TARGET`, with or without a patch number.
+fn check_downgrade_target(version: &str) -> ApiResult {
+    let numbers: Option<Vec<u32>> = version.split('.').map(|number| number.parse().ok()).collect();
+    let Some(&[major, minor] | &[major, minor, _]) = numbers.as_deref() else {
+        return Err(bad_request("etcdserver: wrong downgrade target version format"));
+    };
+
+    if [major, minor] != DOWNGRADE_TARGET {
+        return Err(bad_request("etcdserver: invalid downgrade target version"));
+    }
+    Ok(())
 }
 
 /// The most snapshot data in one response, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 
-impl StreamHandler for rpc::FullSnapshotRequest {
+impl StreamHandler for v3_6::FullSnapshotRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::ReadAll).for_users(UserRule::RootRole).unmapped()
+        Needs::of(Need::ReadAll).for_users(UserRule::RootRole)
     }
 
     /// Streams the whole store in chunks. The last chunk is the SHA-256 of all the others.
@@ -282,7 +280,12 @@ impl StreamHandler for rpc::FullSnapshotRequest {
         let scope = if has_console_proof(api, &request).await {
             SnapshotScope::Full
         } else {
-            api.authorize_with(caller, || request.needs()).await?;
+            let authorized = api.authorize_with(caller, || request.needs()).await;
+            authorized.map_err(|error| match caller {
+                // etcd has no access tokens, so their errors can have extra fields.
+                Caller::AccessToken(_) => error,
+                _ => error.without_explanation(),
+            })?;
             snapshot_scope(api, &request)?
         };
 
@@ -308,7 +311,7 @@ impl StreamHandler for rpc::FullSnapshotRequest {
 
 /// Whether the request's `authority` proves access to this board's data directory. Such a client
 /// could read the whole store from the disk, so it needs neither a login nor the CA key.
-async fn has_console_proof(api: &Api, request: &rpc::FullSnapshotRequest) -> bool {
+async fn has_console_proof(api: &Api, request: &v3_6::FullSnapshotRequest) -> bool {
     match request.authority.strip_prefix(CONSOLE.as_bytes()) {
         Some(proof) => api.member.auth().verify_console_proof(proof.trim_ascii()).await,
         None => false,
@@ -317,7 +320,7 @@ async fn has_console_proof(api: &Api, request: &rpc::FullSnapshotRequest) -> boo
 
 /// Decides what a snapshot contains. It includes the cluster's internal data, such as invitations,
 /// only if the request's `authority` proves that the client has the cluster's CA key.
-fn snapshot_scope(api: &Api, request: &rpc::FullSnapshotRequest) -> ApiResult<SnapshotScope> {
+fn snapshot_scope(api: &Api, request: &v3_6::FullSnapshotRequest) -> ApiResult<SnapshotScope> {
     if request.authority.is_empty() {
         return Ok(SnapshotScope::ClientVisible);
     }
@@ -329,8 +332,11 @@ fn snapshot_scope(api: &Api, request: &rpc::FullSnapshotRequest) -> ApiResult<Sn
     }
 }
 
-fn snapshot_chunk(blob: Bytes, remaining_bytes: u64) -> rpc::SnapshotResponse {
-    rpc::SnapshotResponse { header: None, remaining_bytes, blob }
+fn snapshot_chunk(blob: Bytes, remaining_bytes: u64) -> v3_6::SnapshotResponse {
+    v3_6::SnapshotResponse::default()
+        .remaining_bytes(remaining_bytes)
+        .blob(blob)
+        .version(CLUSTER_VERSION.to_owned())
 }
 
 #[cfg(test)]

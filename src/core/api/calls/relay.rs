@@ -21,7 +21,7 @@ impl UnaryHandler for RelayRequest {
             RelayAction::Health | RelayAction::Status | RelayAction::Metrics => {
                 v3_6::StatusRequest {}.needs()
             }
-            RelayAction::HashKv => rpc::HashKVRequest::default().needs(),
+            RelayAction::HashKv => v3_6::HashKVRequest::default().needs(),
             RelayAction::Defragment => rpc::DefragmentRequest {}.needs(),
             RelayAction::MoveLeader => rpc::MoveLeaderRequest::default().needs(),
             RelayAction::None | RelayAction::Unknown(_) => Needs::manage(),
@@ -90,13 +90,12 @@ async fn run(
             response.conditions = api.member.health().conditions();
         }
         RelayAction::Status => {
-            // Decoding drops the fields that etcd 3.6 has added.
             let status = v3_6::StatusRequest {}.serve(api, caller).await?;
-            response.status = Some(rpc::decode(&rpc::encode(&status)).map_err(ApiError::unknown)?);
+            response.status = Some(without_3_6_fields(&status)?);
         }
         RelayAction::HashKv => {
-            let hash = rpc::HashKVRequest { revision: request.revision };
-            response.hash = Some(hash.serve(api, caller).await?);
+            let hash = v3_6::HashKVRequest::default().revision(request.revision);
+            response.hash = Some(without_3_6_fields(&hash.serve(api, caller).await?)?);
         }
         RelayAction::Defragment => {
             rpc::DefragmentRequest {}.serve(api, caller).await?;
@@ -110,4 +109,9 @@ async fn run(
         }
     }
     Ok(response)
+}
+
+/// Converts a message of `v3_6` to the older type that `RelayResponse` holds.
+fn without_3_6_fields<M: rpc::Message + rpc::Value>(message: &impl rpc::Value) -> ApiResult<M> {
+    rpc::decode(&rpc::encode(message)).map_err(ApiError::unknown)
 }

@@ -221,14 +221,6 @@ impl ApiError {
         ApiError::new(Code::InvalidArgument, message)
     }
 
-    /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map
-    /// these errors to gRPC codes in locks, elections and some operator calls.
-    pub(crate) fn unmapped(mut self, prefix: &str) -> ApiError {
-        let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
-        self.message = format!("{prefix}: {rest}").into();
-        self.with_code(Code::Unknown).without_explanation()
-    }
-
     /// Adds an explanation for people: the cause and the fix.
     pub fn because(self, reason: impl Into<String>) -> ApiError {
         self.with_explanation(Some(reason.into()))

@@ -49,9 +49,8 @@ impl ApiError {
         )
     }
 
-    /// There is no downgrade to cancel.
-    pub(crate) fn downgrade_none() -> ApiError {
-        ApiError::new(Code::FailedPrecondition, "etcdserver: no inflight downgrade job")
+    pub(crate) fn bad_sort_option() -> ApiError {
+        ApiError::new(Code::InvalidArgument, "etcdserver: invalid sort option")
     }
 
     pub(crate) fn malformed_body() -> ApiError {

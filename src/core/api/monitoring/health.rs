@@ -42,7 +42,9 @@ pub(crate) async fn handle(
 async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let is_decided = api.member.membership().cluster_level() > 0;
     let cluster = if is_decided { CLUSTER_VERSION } else { "not_decided" };
-    let body = format!(r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}"}}"#);
+    let body = format!(
+        r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}","storage":"{CLUSTER_VERSION}"}}"#
+    );
 
     let headers = &[("Solder-Version", env!("CARGO_PKG_VERSION"))];
     exchange.reply(text::json_head(headers), body.as_bytes()).await

@@ -23,10 +23,7 @@ use crate::codec::{Code, status};
 use crate::lists::List;
 use crate::monitoring::Wear;
 use crate::monitoring::process::ProcessStats;
-use crate::{Api, SERVER_VERSION};
-
-/// The value of etcd's `cluster_version` label, which omits the patch version.
-const CLUSTER_MINOR: &str = "3.5";
+use crate::{API_VERSION, Api, SERVER_VERSION};
 
 /// The initial capacity of the response, which saves most reallocations.
 const INITIAL_CAPACITY_BYTES: usize = 64 << 10;
@@ -235,7 +232,7 @@ impl MetricsWriter {
     fn cluster(&mut self, level: u32) {
         if level > 0 {
             metrics! { self,
-                gauges "etcd_cluster_version" = info_sample("cluster_version", CLUSTER_MINOR), "Which version is running. 1 for 'cluster_version' label with current cluster version";
+                gauges "etcd_cluster_version" = info_sample("cluster_version", API_VERSION), "Which version is running. 1 for 'cluster_version' label with current cluster version";
             }
         }
     }

@@ -36,9 +36,8 @@ const UNKNOWN_LEASE_ID: i64 = 12345;
 /// The name and the number of a protobuf enum's value. The name `BOGUS` is invalid.
 type EnumValue = (&'static str, i64);
 
-const SORT_ORDERS: [EnumValue; 5] =
-    [("NONE", 0), ("ASCEND", 1), ("DESCEND", 2), ("BOGUS", 7), ("BOGUS", -1)];
-/// Here only the name is invalid, because an invalid number makes etcd panic.
+// In the sort options only the name is invalid, because etcd 3.5 does not reject an invalid number.
+const SORT_ORDERS: [EnumValue; 4] = [("NONE", 0), ("ASCEND", 1), ("DESCEND", 2), ("BOGUS", 0)];
 const SORT_TARGETS: [EnumValue; 6] =
     [("KEY", 0), ("VERSION", 1), ("CREATE", 2), ("MOD", 3), ("VALUE", 4), ("BOGUS", 0)];
 const COMPARE_RESULTS: [EnumValue; 5] =

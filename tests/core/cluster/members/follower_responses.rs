@@ -141,7 +141,7 @@ fn admin_calls() -> Vec<Call> {
         ("/v3/maintenance/alarm", alarm("DEACTIVATE")),
         ("/v3/maintenance/defragment", json!({})),
         ("/v3/maintenance/status", json!({})),
-        ("/v3/maintenance/downgrade", json!({"action": "VALIDATE", "version": "3.4.0"})),
+        ("/v3/maintenance/downgrade", json!({"action": "VALIDATE", "version": "3.5.0"})),
         ("/v3/cluster/member/list", json!({})),
         ("/v3/cluster/member/list", json!({"linearizable": true})),
         // These changes all fail: a new member needs a peer URL without a path, and no member has

@@ -96,7 +96,7 @@ fn follower_reports_its_version_and_health() {
     let cluster = Cluster::with_voters(3);
     let follower = cluster.address(cluster.follower());
 
-    assert_eq!(get(follower, "/version").ok()["etcdcluster"], "3.5.0");
+    assert_eq!(get(follower, "/version").ok()["etcdcluster"], "3.6.0");
     assert_eq!(get(follower, "/health").status, 200);
 
     let readiness = get(follower, "/readyz?verbose");
@@ -123,7 +123,7 @@ fn follower_exports_its_role_and_peer_traffic_as_metrics() {
         (&format!(r#"etcd_server_id{{server_id="{own_id}"}}"#), 1.0),
         (&format!(r#"etcd_network_active_peers{{Local="{own_id}",Remote="{leader_id}"}}"#), 1.0),
         (&format!(r#"etcd_network_active_peers{{Local="{own_id}",Remote="{other_id}"}}"#), 1.0),
-        (r#"etcd_cluster_version{cluster_version="3.5"}"#, 1.0),
+        (r#"etcd_cluster_version{cluster_version="3.6"}"#, 1.0),
     ] {
         assert_eq!(metrics.value(series), Some(expected), "{series}");
     }

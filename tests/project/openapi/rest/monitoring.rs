@@ -51,8 +51,9 @@ fn get_version() -> Value {
     let properties = json!({
         "etcdserver": string().doc("The etcd version whose API Solder implements."),
         "etcdcluster": string().doc("etcd's cluster version, or `not_decided`."),
+        "storage": string().doc("The etcd version whose data model the store has."),
     });
-    let versions = object(properties).required(&["etcdserver", "etcdcluster"]);
+    let versions = object(properties).required(&["etcdserver", "etcdcluster", "storage"]);
 
     let mut success = response("Success.", JSON, versions);
     success["headers"]["Solder-Version"] =

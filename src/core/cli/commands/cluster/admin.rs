@@ -375,10 +375,11 @@ impl Report for Versions {
 
 pub(crate) fn version(session: &Session) -> CliResult {
     let commit = crate::Program::running().commit;
+    // As `etcdctl`, the commands have the flags and the output of an older version than the server.
     session.etcdctl_text_printer().print(&Versions {
         etcdctl_version: session.as_etcdctl.then_some("3.5.30"),
         version: env!("CARGO_PKG_VERSION"),
-        api_version: "3.5",
+        api_version: if session.as_etcdctl { "3.5" } else { solder_api::API_VERSION },
         commit: commit.filter(|_| !session.as_etcdctl),
     })
 }

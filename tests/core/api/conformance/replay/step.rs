@@ -55,6 +55,15 @@ impl Step {
         Step { json }
     }
 
+    /// Returns the step with etcd 3.6's response in place of the recorded response, if they differ.
+    pub(super) fn for_etcd_3_6(&self) -> Step {
+        let mut json = self.json.clone();
+        if let Some(expected) = self.json.get("expect_3_6") {
+            json["expect"] = expected.clone();
+        }
+        Step { json }
+    }
+
     /// Identifies the step in a failure message.
     pub(super) fn label(&self) -> &str {
         ["note", "path", "do"]

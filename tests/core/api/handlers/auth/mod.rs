@@ -5,7 +5,7 @@
 
 mod device_permissions;
 mod matrix;
-mod setup;
+pub(super) mod setup;
 mod streams;
 mod token_permissions;
 mod tokens;

@@ -16,17 +16,17 @@ use crate::api::handlers::fixture::ApiFixture;
 pub(super) const PASSWORD: &str = "secret";
 
 /// Uses the lowest bcrypt cost, so that logins are fast.
-pub(super) fn fast_auth() -> auth::Options {
+pub(crate) fn fast_auth() -> auth::Options {
     auth::Options { bcrypt_cost: 4, ..auth::Options::default() }
 }
 
-pub(super) fn server_with_auth_options(auth: auth::Options) -> ApiFixture {
+pub(crate) fn server_with_auth_options(auth: auth::Options) -> ApiFixture {
     ApiFixture::with_options(solder_api::Options { auth, ..solder_api::Options::default() })
 }
 
 /// Adds the users `root` and `alice`, and enables authentication. Alice has the role `limited`,
 /// which may read and write `ranges`.
-pub(super) fn enable_auth(server: &ApiFixture, ranges: &[Value]) {
+pub(crate) fn enable_auth(server: &ApiFixture, ranges: &[Value]) {
     server.call("/v3/auth/role/add", json!({"name": "limited"}));
     for range in ranges {
         let permission = with_fields(range.clone(), json!({"permType": "READWRITE"}));
@@ -49,7 +49,7 @@ pub(super) fn enable_auth_for_hall(server: &ApiFixture) {
 }
 
 /// Returns an auth token for the user.
-pub(super) fn log_in(server: &ApiFixture, user: &str) -> String {
+pub(crate) fn log_in(server: &ApiFixture, user: &str) -> String {
     let response =
         server.call("/v3/auth/authenticate", json!({"name": user, "password": PASSWORD}));
     response["token"].as_str().unwrap().to_owned()

@@ -8,9 +8,6 @@ use super::client::{GrpcClient, code, encode, run};
 use super::requests::{PUT, put_request};
 use crate::api::handlers::fixture::ApiFixture;
 
-const PERMISSION_DENIED: i32 = 7;
-const UNAUTHENTICATED: i32 = 16;
-
 /// Returns the status code of a put. etcd's clients use the header `token`.
 async fn put(client: &mut GrpcClient, header: &str, token: &str, key: &str) -> i32 {
     let request = encode(&put_request(key, "1"));
@@ -28,16 +25,16 @@ fn a_presented_token_applies_on_the_board_itself() {
         let mut client = GrpcClient::connect(&server).await;
         for header in ["token", "authorization"] {
             assert_eq!(put(&mut client, header, &narrow, "app/a").await, code::OK);
-            assert_eq!(put(&mut client, header, &narrow, "other").await, PERMISSION_DENIED);
+            assert_eq!(put(&mut client, header, &narrow, "other").await, code::PERMISSION_DENIED);
             for token in &invalid {
                 let code = put(&mut client, header, token, "other").await;
-                assert_eq!(code, UNAUTHENTICATED, "{token}");
+                assert_eq!(code, code::UNAUTHENTICATED, "{token}");
             }
         }
 
         // The connection is not what has been authenticated.
         server.call("/v3/cluster/access/revoke", json!({"name": "app"}));
-        assert_eq!(put(&mut client, "token", &narrow, "app/a").await, UNAUTHENTICATED);
+        assert_eq!(put(&mut client, "token", &narrow, "app/a").await, code::UNAUTHENTICATED);
     });
     assert!(server.keys_with_prefix("other").is_empty());
 }
@@ -53,6 +50,6 @@ fn a_token_can_write_while_authentication_is_enabled() {
     run(async {
         let mut client = GrpcClient::connect(&server).await;
         assert_eq!(put(&mut client, "token", &token, "app/a").await, code::OK);
-        assert_eq!(put(&mut client, "token", &token, "other").await, PERMISSION_DENIED);
+        assert_eq!(put(&mut client, "token", &token, "other").await, code::PERMISSION_DENIED);
     });
 }
