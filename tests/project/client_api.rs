@@ -147,8 +147,8 @@ fn exhaustive_messages(code: &str) -> Vec<&str> {
     for start in ["\nmessage! { exhaustive:", "\noneof! {"] {
         for rest in code.split(start).skip(1) {
             let (block, _) = rest.split_once("\n}").expect("the end of the block");
-            if block.contains("#[non_exhaustive]") {
-                assert!(start.contains("oneof"), "declare these in a plain `message!`: {block}");
+            // A `oneof!` declares a single type, which may have the attribute itself.
+            if start.contains("oneof") && block.contains("#[non_exhaustive]") {
                 continue;
             }
 

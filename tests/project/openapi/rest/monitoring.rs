@@ -53,7 +53,7 @@ fn get_version() -> Value {
         "etcdcluster": string().doc("etcd's cluster version, or `not_decided`."),
         "storage": string().doc("The etcd version whose data model the store has."),
     });
-    let versions = object(properties).required(&["etcdserver", "etcdcluster", "storage"]);
+    let versions = object(properties).required(&["etcdserver", "etcdcluster"]);
 
     let mut success = response("Success.", JSON, versions);
     success["headers"]["Solder-Version"] =
