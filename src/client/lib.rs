@@ -1,4 +1,5 @@
-//! A client for Solder: keys, locks, devices and services. Keys, leases and locks also work with etcd.
+//! A client for Solder: keys, locks, devices and services. Keys, leases and locks also work with
+//! etcd.
 //!
 //! ```no_run
 //! use solder_client::{Client, Error};
@@ -38,8 +39,8 @@
 //!
 //! # Keys
 //!
-//! [`Kv`] reads and writes keys, one at a time or in a [`Transaction`]. To react to a setting, follow it. A [`Follow`] reports the current
-//! values first, and then each change:
+//! [`Kv`] reads and writes keys, one at a time or in a [`Transaction`]. To react to a setting,
+//! follow it. A [`Follow`] reports the current values first, and then each change:
 //!
 //! ```no_run
 //! # async fn example(client: solder_client::Client) -> Result<(), solder_client::Error> {
@@ -58,9 +59,9 @@
 //!
 //! # Devices
 //!
-//! [`Client::device`] switches, reads and follows a device of any board. A command returns once that
-//! board has executed it, and [fails with a distinct error](Device#errors) if a limit or an offline
-//! board prevents that.
+//! [`Client::device`] switches, reads and follows a device of any board. A command returns once
+//! that board has executed it, and [fails with a distinct error](Device#errors) if a limit or an
+//! offline board prevents that.
 //!
 //! ```no_run
 //! # async fn example(client: solder_client::Client) -> Result<(), solder_client::Error> {
@@ -79,13 +80,13 @@
 //! # }
 //! ```
 //!
-//! A [state](DeviceState) has no value while its device has failed or is offline, so a program cannot
-//! mistake an old reading for a current one.
+//! A [state](DeviceState) has no value while its device has failed or is offline, so a program
+//! cannot mistake an old reading for a current one.
 //!
 //! # Services
 //!
-//! A program is an instance of a service for as long as it keeps its [`Registration`]. The registration
-//! renews itself, and moves to another board if its board fails.
+//! A program is an instance of a service for as long as it keeps its [`Registration`]. The
+//! registration renews itself, and moves to another board if its board fails.
 //!
 //! ```no_run
 //! # async fn example(client: solder_client::Client) -> Result<(), solder_client::Error> {
@@ -104,9 +105,9 @@
 //!
 //! # Leases and locks
 //!
-//! A key with a [`Lease`] is deleted when the program ends. A [`Lock`] has one holder at a time, which
-//! makes that program the leader of all that use the lock. A background thread renews both until
-//! they are dropped, even while the program is busy.
+//! A key with a [`Lease`] is deleted when the program ends. A [`Lock`] has one holder at a time,
+//! which makes that program the leader of all that use the lock. A background thread renews both
+//! until they are dropped, even while the program is busy.
 //!
 //! ```no_run
 //! # async fn run_pump() {}
@@ -130,17 +131,18 @@
 //! needs a quorum: with three voters, it survives the loss of any one board.
 //!
 //! The client learns the other boards' addresses when it connects, and checks them every five
-//! seconds. It moves to another board if its board fails, freezes or is cut off. Name several boards
-//! if the program must also start while one is offline. Other boards require a token, so a program
-//! that connects to `localhost` without one uses only its own board, and waits for that board to
-//! return.
+//! seconds. It moves to another board if its board fails, freezes or is cut off. Name several
+//! boards if the program must also start while one is offline. Other boards require a token, so a
+//! program that connects to `localhost` without one uses only its own board, and waits for that
+//! board to return.
 //!
 //! - A call waits up to ten seconds for an election or a restart. It then fails with an error that
 //!   [is transient](Error::is_transient). A read continues while its response keeps arriving.
-//! - A write is never repeated if it may have taken effect, as when its board dies before responding.
-//!   [`Error::may_have_applied`] is then true, and the program decides whether to send it again.
+//! - A write is never repeated if it may have taken effect, as when its board dies before
+//!   responding. [`Error::may_have_applied`] is then true, and the program decides whether to send
+//!   it again.
 //! - Followers, a [`Lease`], a [`Registration`] and a waiting [`lock`](Client::lock) continue after
-//!   an outage of any length. Meanwhile their [`Health`] reports the error. They fail only if
+//!   an outage of any length. During it, their [`Health`] reports the error. They fail only if
 //!   retrying cannot help, as with a revoked token or a cluster with another CA.
 //! - A [`Lock`] that cannot be renewed is [lost](Lock::lost) before another client can get it.
 //!

@@ -12,6 +12,7 @@ mod conditions;
 mod costs;
 #[cfg(feature = "gpio")]
 mod definitions;
+mod delayed_commands;
 mod display;
 mod drivers;
 mod editing;

@@ -165,15 +165,16 @@ fn each_reason_for_a_failure_has_its_own_error() {
 fn a_command_with_an_unknown_outcome_is_not_repeated() {
     let timeout = json!({ "code": 14, "message": "etcdserver: request timed out" });
     let no_leader = json!({ "code": 14, "message": "etcdserver: no leader" });
-    let server =
-        MockServer::with_replies(vec![Reply::error(503, no_leader), Reply::error(503, timeout)]);
+    let ticket = Reply::ok(json!({ "ticket": "1.1.1" }));
+    let replies = [Reply::error(503, no_leader), Reply::error(503, timeout)];
+    let server = MockServer::with_replies(replies.map(|reply| [ticket.clone(), reply]).concat());
     let endpoint = server.address.to_string().parse().unwrap();
     let client = Client::new(solder_client::client::Options::new(vec![endpoint]));
 
     let result = block_on(client.device("hall/lamp").toggle());
 
     assert!(matches!(result, Err(Error::OutcomeUnknown(_))), "{result:?}");
-    assert_eq!(server.requests().len(), 2);
+    assert_eq!(server.requests().len(), 4);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
 
 use smol::block_on;
+use solder_base::signal::within;
 use solder_client::{Client, Error, Service, ServiceInstance};
 use tempfile::TempDir;
 use test_support::fault::Network;
@@ -70,6 +71,46 @@ fn an_instance_exists_exactly_as_long_as_its_registration() {
 
     drop(second);
     wait::until("the instance is removed", || ports(&client, "web").is_empty());
+}
+
+#[test]
+fn the_end_of_a_registration_leaves_its_successor() {
+    let (_server, client) = start_board();
+    let register = |version| {
+        block_on(client.services().register_with(Service::new("web", 8080).tag(version))).unwrap()
+    };
+    let old = register("v1");
+    let new = register("v2");
+
+    block_on(old.unregister()).unwrap();
+
+    // The successor would register again only with its next heartbeat.
+    assert_eq!(ports(&client, "web"), [8080]);
+    wait::until("the instance has its new tag", || resolve(&client, "web")[0].tags == ["v2"]);
+    block_on(new.unregister()).unwrap();
+    assert_eq!(resolve(&client, "web"), []);
+}
+
+#[test]
+fn a_follower_reports_each_different_set_of_instances() {
+    let (server, client) = start_board();
+    let mut web = client.services().follow("Web");
+    let mut next_ports = || {
+        let instances = block_on(within(wait::TIMEOUT, web.next())).unwrap().unwrap();
+        Vec::from_iter(instances.iter().map(|instance| instance.port))
+    };
+    assert!(next_ports().is_empty());
+
+    let first = block_on(client.services().register("web", 8080)).unwrap();
+    assert_eq!(next_ports(), [8080]);
+    let _second = block_on(client.services().register("web", 8081)).unwrap();
+    assert_eq!(next_ports(), [8080, 8081]);
+    drop(first);
+    assert_eq!(next_ports(), [8081]);
+    server.cli().ok("service drain web --id web-8081");
+    assert!(next_ports().is_empty());
+
+    assert!(matches!(block_on(client.services().follow("a b").next()), Err(Error::Invalid(_))));
 }
 
 #[test]

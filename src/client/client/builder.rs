@@ -121,7 +121,8 @@ impl ClientBuilder {
         ClientBuilder { credential: Some(Credential::Token(Secret::new(token.into()))), ..self }
     }
 
-    /// Logs in as a user from `solder user add`, instead of with a token. etcd does not accept this.
+    /// Logs in as a user from `solder user add`, instead of with a token. That needs `solder auth
+    /// enable`. etcd does not accept this kind of login.
     ///
     /// The password crosses the network unencrypted only if an address starts with `http://`.
     pub fn password(self, user: impl Into<String>, password: impl Into<String>) -> ClientBuilder {

@@ -121,8 +121,8 @@ impl Client {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await
     }
 
-    /// Streams a backup as [`SnapshotResponse`](rpc::SnapshotResponse) messages. The last one holds the SHA-256 of the
-    /// preceding data.
+    /// Streams a backup as [`SnapshotResponse`](rpc::SnapshotResponse) messages. The last one holds
+    /// the SHA-256 of the preceding data.
     pub async fn snapshot(&self) -> Result<Stream> {
         self.snapshot_with_invitations(b"").await
     }

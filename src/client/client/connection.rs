@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
+use futures_lite::future::poll_once;
 use rustix::net::sockopt;
 use solder_common::input::chunked::BadChunk;
 use solder_common::secret::SecretUrl;
@@ -106,7 +107,9 @@ impl Connection {
         timeout: Duration,
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
-        let transport = match within(timeout, connect(endpoint, keepalive)).await {
+        // The state of a handshake is large, and would otherwise be part of every call's future.
+        let connecting = Box::pin(connect(endpoint, keepalive));
+        let transport = match within(timeout, connecting).await {
             Some(connected) => connected?,
             None => return Err(io::Error::new(ErrorKind::TimedOut, "timed out")),
         };
@@ -153,9 +156,14 @@ impl Connection {
     /// Sends a request, reads the head of its response, and returns the status code. `read_chunk`
     /// reads the body.
     pub(super) async fn send(&mut self, request: &Request<'_>) -> io::Result<u16> {
-        self.write_request(request).await?;
-
-        let head = self.read_head().await?;
+        let head = match self.write_request(request).await {
+            Ok(()) => self.read_head().await?,
+            // A server rejects a request that is too large without reading all of it.
+            Err(error) => match poll_once(self.read_head()).await {
+                Some(Ok(head)) => ResponseHead { is_reusable: false, ..head },
+                _ => return Err(error),
+            },
+        };
         self.framing = head.framing;
         self.is_reusable = head.is_reusable;
         self.retry_after_s = head.retry_after_s;

@@ -16,8 +16,8 @@ use super::Security;
 /// etcd's client port.
 const DEFAULT_PORT: u16 = 2379;
 
-/// The most concurrent lookups of one endpoint's name. While a DNS server is silent, each occupies a
-/// thread for much longer than its caller waits.
+/// The most concurrent lookups of one endpoint's name. While a DNS server is silent, each occupies
+/// a thread for much longer than its caller waits.
 const LOOKUPS_MAX: usize = 4;
 
 /// The address of one member. It is displayed as the user wrote it.

@@ -73,12 +73,15 @@ impl From<ClientError> for Error {
 fn explain(error: &ClientError) -> String {
     let problem = match error {
         ClientError::DeadlineExceeded => {
-            "the cluster did not respond in time, and a write may still take effect"
+            "the cluster did not respond in time, and a write may still take effect. The board may \
+             have stalled, or too many boards may be offline"
         }
-        _ if error.kind() == ErrorKind::NoLeader => "the cluster has no leader",
+        _ if error.kind() == ErrorKind::NoLeader => {
+            "the cluster has no leader. Too many boards may be offline"
+        }
         _ => return error.to_string(),
     };
-    format!("{problem}. Too many boards may be offline. Run `solder status` on a board")
+    format!("{problem}. Run `solder status` on a board")
 }
 
 impl Error {

@@ -397,5 +397,6 @@ pub fn reason(error: &io::Error) -> String {
 
 /// Like `signal::within`, but reports a timeout as `DeadlineExceeded`.
 pub async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-    signal::within(timeout, work).await.ok_or(ClientError::DeadlineExceeded)?
+    // Without the box, this future would hold three more copies of `work`.
+    signal::within(timeout, Box::pin(work)).await.ok_or(ClientError::DeadlineExceeded)?
 }

@@ -1,8 +1,8 @@
 //! What a failed request means for a retry: whether it has taken effect, and whether to repeat it.
 //!
 //! etcd's codes do not say that, because a timeout and a missing leader are both UNAVAILABLE. So
-//! Solder names the [`ErrorClass`] in a header of each error response. The class is derived from the
-//! message only for etcd and for older versions, which lack that header.
+//! Solder names the [`ErrorClass`] in a header of each error response. The class is derived from
+//! the message only for etcd and for older versions, which lack that header.
 
 use super::error_kind::is_unavailable;
 use super::{ClientError, ErrorKind};

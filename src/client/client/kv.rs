@@ -116,8 +116,8 @@ impl Kv {
         Ok(transaction.commit().await?.is_some())
     }
 
-    /// Writes a key only if it still has this [revision](Entry::revision). Revision 0 means that the
-    /// key does not exist. Returns the new revision, or `None` if the key was not written.
+    /// Writes a key only if it still has this [revision](Entry::revision). Revision 0 means that
+    /// the key does not exist. Returns the new revision, or `None` if the key was not written.
     ///
     /// Unlike [`compare_and_swap`](Kv::compare_and_swap), this also notices a key that was changed
     /// and changed back.
@@ -142,7 +142,7 @@ impl Kv {
         revision.map(drop).ok_or(Error::LockLost)
     }
 
-    /// Starts a transaction, which changes several keys at once, or none of them.
+    /// Starts a transaction, which changes either all of its keys or none.
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self.client.clone())
     }

@@ -1,8 +1,8 @@
 //! Observes the leader of an election.
 //!
 //! These are the elections that applications hold through the API, not Raft's. The leader is the
-//! candidate with the oldest key under the election's name. As in `turn`, only keys with a lease are
-//! candidates, so this cannot use etcd's call for observing.
+//! candidate with the oldest key under the election's name. As in `turn`, only keys with a lease
+//! are candidates, so this cannot use etcd's call for observing.
 
 use std::collections::{BTreeMap, VecDeque};
 

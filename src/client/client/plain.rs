@@ -147,7 +147,7 @@ pub(super) async fn send_plain_with(
     let PlainRequest { method, path, content_type, body } = request;
     let http_request = Request { method, path, headers, content_type, body: body.as_bytes() };
 
-    let exchange = fetch(endpoint, authorization, &http_request, timeout);
+    let exchange = Box::pin(fetch(endpoint, authorization, &http_request, timeout));
     with_timeout(timeout, exchange)
         .await
         .map_err(|cause| PlainError { endpoint: endpoint.to_string(), cause })

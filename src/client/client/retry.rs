@@ -11,8 +11,8 @@ use crate::rpc::{Call, Kind};
 /// The delay before trying another endpoint.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// No attempt starts in the last tenth of a call's time. It would probably be cut short, and a write
-/// would then have an unknown outcome.
+/// No attempt starts in the last tenth of a call's time. It would probably be cut short, and a
+/// write would then have an unknown outcome.
 const LAST_ATTEMPT_DIVISOR: u32 = 10;
 
 impl Client {

@@ -9,7 +9,7 @@
 //! reopens the stream at the same board, with every watch at its own position.
 //!
 //! The relay never retries. After an error it fails over, passes the error to all subscribers, and
-//! ends. Each [`Watch`](super::Watch) then resumes as it would with a stream of its own.
+//! ends. Each [`Watch`](super::Watch) then resumes as it would with a dedicated stream.
 //!
 //! A subscriber that does not read must not delay the others, so it is dropped when its queue is
 //! full. It subscribes again once it has caught up.
@@ -41,7 +41,8 @@ const OVERHEAD_BYTES: usize = 200;
 /// Further subscribers wait until the relay has taken these.
 const NEW_SUBSCRIBERS_MAX: usize = 1024;
 
-/// A stream stays open for at least this long, so that new subscribers arrive in batches.
+/// Once all its watches exist, a stream stays open for at least this long, and for as long as they
+/// took to create. New subscribers therefore arrive in batches, and cannot starve the others.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long a stream may be silent before the relay checks that its board responds. TCP keepalive
@@ -159,8 +160,8 @@ struct Relay {
     /// By watch ID.
     subscribers: BTreeMap<i64, Subscriber>,
     last_id: i64,
-    /// The watches whose `created` message has not arrived. A rejection has no ID, so only the order
-    /// tells whom it is for.
+    /// The watches whose `created` message has not arrived. A rejection has no ID, so only the
+    /// order tells whom it is for.
     unconfirmed: VecDeque<i64>,
     /// The stream lacks a subscriber's watch, or sends events that nobody wants.
     is_outdated: bool,
@@ -267,13 +268,18 @@ impl Relay {
     /// Passes messages on until the stream should be closed. That waits for the end of a message,
     /// because a large message on a slow link might otherwise never arrive.
     async fn relay(&mut self, mut stream: Stream) -> Result<()> {
-        let reopen_at = Instant::now() + REOPEN_INTERVAL;
+        let opened_at = Instant::now();
+        let mut reopen_at = None;
         let mut probe_at = Instant::now() + PROBE_INTERVAL;
         let mut probed_bytes = 0;
 
         loop {
-            let may_reopen = self.is_outdated && stream.buffered_bytes() == 0;
-            let timer = Timer::at(if may_reopen { reopen_at } else { probe_at });
+            if reopen_at.is_none() && self.unconfirmed.is_empty() {
+                reopen_at = Some(Instant::now() + opened_at.elapsed().max(REOPEN_INTERVAL));
+            }
+            let due_at = reopen_at.filter(|_| self.is_outdated && stream.buffered_bytes() == 0);
+            let may_reopen = due_at.is_some();
+            let timer = Timer::at(due_at.unwrap_or(probe_at));
             let message = async { Wakeup::Message(stream.next_or_fail(ENDED).await) };
             let arrival = async { Wakeup::Arrival(self.arrivals.recv().await.ok()) };
 
@@ -282,7 +288,7 @@ impl Relay {
                 Wakeup::Arrival(None) => return Ok(()),
                 Wakeup::Message(response) => {
                     self.dispatch(response?, &stream)?;
-                    if self.is_outdated && Instant::now() >= reopen_at {
+                    if self.is_outdated && reopen_at.is_some_and(|at| Instant::now() >= at) {
                         return Ok(());
                     }
                     probe_at = Instant::now() + PROBE_INTERVAL;

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Unlike in etcd's recipe, a key without a lease is not part of the queue. It would never go away,
-//! and programs keep ordinary keys such as `pump/state` beside the lock `pump`.
+//! and programs keep ordinary keys such as `pump/state` next to the lock `pump`.
 //!
 //! Every step can be retried at another endpoint, because the lease preserves the key and its
 //! position in the queue. `lost` renews the lease, so it detects a server that accepts connections

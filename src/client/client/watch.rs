@@ -51,7 +51,7 @@ pub struct Watch<'a> {
 /// Where a watch gets its messages from.
 enum Source {
     Own(Box<Stream>),
-    Shared(Subscription),
+    Shared(Box<Subscription>),
 }
 
 impl Client {
@@ -189,7 +189,7 @@ impl<'a> Watch<'a> {
             let board = self.client.at(&subscription.endpoint).requiring_leader();
             let seen = self.seen.clone();
             self.client.read_in_turn(async move { seen.verify(&board, &key).await }).await?;
-            return Ok(Some(Source::Shared(subscription)));
+            return Ok(Some(Source::Shared(Box::new(subscription))));
         }
 
         let mut body = rpc::encode(&WatchRequest::Create(request));
@@ -233,8 +233,8 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Turns a cancellation for lack of a leader into a transient error, because another member may have
-/// a leader.
+/// Turns a cancellation for lack of a leader into a transient error, because another member may
+/// have a leader.
 pub(super) fn check_leader(response: &WatchResponse) -> Result<(), ClientError> {
     let reason = &response.cancel_reason;
     if response.canceled && ErrorKind::of_cancel_reason(reason) == ErrorKind::NoLeader {

@@ -23,7 +23,8 @@ use super::{BodyError, Closed, ResponseHead, guard};
 enum ResponseState {
     /// Not started yet.
     NotStarted,
-    /// Being sent, in chunks, with a known length or, for HTTP/1.0, up to the end of the connection.
+    /// Being sent, in chunks, with a known length or, for HTTP/1.0, up to the end of the
+    /// connection.
     Streaming {
         is_chunked: bool,
     },

@@ -14,8 +14,8 @@ use solder_base::input;
 
 use super::{ActionError, DeviceName, Level, Number};
 
-/// Begins the message of `Failure::Limited`. In a report, it is the only mark of that failure, so it
-/// must not change.
+/// Begins the message of `Failure::Limited`. In a report, it is the only mark of that failure, so
+/// it must not change.
 const LIMITED_PREFIX: &str = "a limit keeps it off: ";
 
 /// The result of a command.

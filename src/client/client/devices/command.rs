@@ -9,6 +9,7 @@
 //! A command is sent again only if it is known to have had no effect. That applies even to "on",
 //! which triggers a momentary output.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use async_io::Timer;
 use futures_lite::future::or;
 use serde::Deserialize;
 use solder_common::input::percent_encode;
+use solder_common::types;
 
 use super::{Device, is_offline};
 use crate::client::retry::RetryPolicy;
@@ -30,8 +32,9 @@ const EXECUTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// How often a command that takes long checks that the boards respond.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The pause before an overtaken command is sent again.
+/// The longest pause before an overtaken command is sent again for the first time.
 const OVERTAKEN_DELAY: Duration = Duration::from_millis(20);
+const OVERTAKEN_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// After this many attempts, "off" goes without a ticket, so that a flood of other commands cannot
 /// keep an output on.
@@ -43,8 +46,8 @@ struct TicketResponse {
 }
 
 impl Device {
-    /// Sends a command or withdraws it, and returns the body of the response. It tries each board at
-    /// most once. `extra_time` extends the timeout.
+    /// Sends a command or withdraws it, and returns the body of the response. It tries each board
+    /// at most once. `extra_time` extends the timeout.
     #[doc(hidden)]
     pub async fn request(
         &self,
@@ -78,7 +81,12 @@ impl Device {
                 _ if started.elapsed() >= self.client.timeout => return Err(fault),
                 ErrorClass::Overtaken => {
                     overtaken_count += 1;
-                    Timer::after(OVERTAKEN_DELAY).await;
+                    let delay = overtaken_delay(if is_off { 1 } else { overtaken_count });
+                    // A later attempt would probably be cut short.
+                    if started.elapsed() + delay >= self.client.timeout / 10 * 9 {
+                        return Err(fault);
+                    }
+                    Timer::after(delay).await;
                 }
                 ErrorClass::Unavailable if boards_left > 1 => {
                     boards_left -= 1;
@@ -89,23 +97,20 @@ impl Device {
         }
     }
 
-    /// Returns `None` if the board is too old to issue tickets.
+    /// Returns `None` if the request is rejected. The board is then too old, or will also reject
+    /// the command.
     async fn ticket(&self) -> Result<Option<String>, Fault> {
         let timeout = self.client.options().command_timeout;
         let path = "/devices?ticket";
 
-        match self.client.fetch_text("GET", path, &[], timeout, RetryPolicy::IfTransient).await {
+        match self.client.fetch_text("POST", path, &[], timeout, RetryPolicy::IfTransient).await {
             Ok(body) => Ok(serde_json::from_str(&body).ok().map(|it: TicketResponse| it.ticket)),
-            Err(Fault { error: ClientError::Refused { code, .. }, .. })
-                if code == ClientError::INVALID_ARGUMENT =>
-            {
-                Ok(None)
-            }
-            // Whatever has become of this request, the command was not sent.
-            Err(fault) if fault.class == ErrorClass::Unconfirmed => {
-                Err(not_sent(&self.client, &fault.error).into())
-            }
-            Err(fault) => Err(fault),
+            Err(fault) => match fault.class {
+                ErrorClass::Rejected => Ok(None),
+                // Whatever has become of this request, the command was not sent.
+                ErrorClass::Unconfirmed => Err(not_sent(&self.client, &fault.error).into()),
+                _ => Err(fault),
+            },
         }
     }
 
@@ -142,6 +147,13 @@ impl Device {
     }
 }
 
+/// Returns a random pause that grows with the attempts, so that a crowd of commands thins out.
+fn overtaken_delay(attempts: u32) -> Duration {
+    let longest = OVERTAKEN_DELAY.saturating_mul(attempts.saturating_pow(2));
+    let random = RandomState::new().hash_one(attempts) as u32;
+    longest.min(OVERTAKEN_DELAY_MAX).mul_f64(f64::from(random) / f64::from(u32::MAX))
+}
+
 /// Returns an error that shows by its variant that nothing was applied.
 fn not_sent(client: &Client, cause: &ClientError) -> ClientError {
     let reason = match cause {
@@ -166,6 +178,10 @@ pub(super) fn command_error(client: &Client, Fault { error, class }: Fault) -> E
     match (class, code) {
         (ErrorClass::BoardOffline, _) => Error::BoardOffline(message),
         (ErrorClass::BlockedByLimit, _) => Error::BlockedByLimit(message),
+        (ErrorClass::Overtaken, _) => Error::Request(ClientError::Refused {
+            code: ClientError::UNAVAILABLE,
+            message: format!("{}: {message}", types::Error::TooManyRequests),
+        }),
         (ErrorClass::Unconfirmed, ClientError::DEADLINE_EXCEEDED) => Error::OutcomeUnknown(message),
         (ErrorClass::Unconfirmed, _) => {
             Error::OutcomeUnknown(format!("the command was not confirmed: {message}"))

@@ -89,8 +89,8 @@ impl DeviceEvents {
         self.0.next().await
     }
 
-    /// Tells whether the follower is in contact with the cluster. An offline device is not a failure
-    /// of the follower.
+    /// Tells whether the follower is in contact with the cluster. An offline device is not a
+    /// failure of the follower.
     pub fn health(&self) -> Health {
         self.0.health.clone()
     }
@@ -292,8 +292,8 @@ impl DeviceFollower {
     }
 }
 
-/// A device can be missing while its board starts or reloads, and a board can be overloaded. So only
-/// a rejected credential or another CA ends the following.
+/// A device can be missing while its board starts or reloads, and a board can be overloaded. So
+/// only a rejected credential or another CA ends the following.
 fn may_pass(error: &Error) -> bool {
     match error {
         Error::Request(ClientError::Unreachable(_)) => error.is_transient(),

@@ -49,7 +49,7 @@ use crate::rpc::Kind;
 /// | [`Error::BlockedByLimit`] | A limit keeps the output off |
 /// | [`Error::CommandFailed`] | The command does not fit the device, or the hardware has failed |
 /// | [`Error::OutcomeUnknown`] | The command may have taken effect, so it was not sent again |
-/// | [`Error::Request`] | The cluster is unavailable, or [denies](Error::is_denied) the command. It was not applied |
+/// | [`Error::Request`] | The cluster is unavailable or busy, or [denies](Error::is_denied) the command. It was not applied |
 #[derive(Clone, Debug)]
 pub struct Device {
     client: Client,

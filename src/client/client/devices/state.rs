@@ -10,8 +10,8 @@ use serde::Deserialize;
 pub struct DeviceState {
     /// Whether it is an input, an output or a sensor.
     pub kind: DeviceKind,
-    /// The current level or reading. It is `None` unless the device is healthy, so it is never a
-    /// last known value.
+    /// The current level or reading. It is `None` unless the device is healthy. A board that stops
+    /// responding counts as offline after a few seconds.
     pub value: Option<DeviceValue>,
     /// The unit of a number, such as `°C`. It may be empty.
     pub unit: String,

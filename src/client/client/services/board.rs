@@ -2,8 +2,8 @@
 //! has that instance.
 //!
 //! A board keeps a *temporary* instance only while heartbeats arrive, and forgets it at a restart.
-//! A program's successor can replace its instance. So each *registrant* has a random number, and can
-//! remove only the instance that it has added.
+//! A program's successor can replace its instance. So each *registrant* has a random number, and
+//! can remove only the instance that it has added.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

@@ -78,7 +78,8 @@ impl Services {
     /// This also works without a quorum. An access token needs `--read-prefix services/NAME/`.
     ///
     /// ```no_run
-    /// # async fn example(client: solder_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::error::Error;
+    /// # async fn example(client: solder_client::Client) -> Result<(), Box<dyn Error>> {
     /// let brokers = client.services().resolve("mqtt").await?;
     /// let broker = brokers.first().ok_or("no MQTT broker is running")?;
     /// let stream = smol::net::TcpStream::connect(broker.address()).await?;

@@ -1,9 +1,11 @@
 //! Keeps a program registered, on the background thread.
 //!
-//! An instance belongs to one board, and disappears when that board fails or is cut off. The program
-//! may still be alive then, so the instance moves to another board, with the program's own address.
-//! It returns to the board on the program's machine, so that draining that board covers it.
+//! An instance belongs to one board, and disappears when that board fails or is cut off. The
+//! program may still be alive then, so the instance moves to another board, with the program's own
+//! address. It returns to the board on the program's machine, so that draining that board covers
+//! it.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,7 +33,6 @@ const HTTP_NOT_FOUND: u16 = 404;
 /// Dropping it removes the instance in the background. If the program exits first, crashes or is
 /// cut off, the instance is removed within 15 seconds. A newer registration with the same ID, even
 /// of another process, replaces the instance, and is not removed with it.
-#[derive(Debug)]
 #[must_use = "dropping a registration removes the service"]
 pub struct Registration {
     /// Closing this channel makes the task remove the instance.
@@ -39,6 +40,12 @@ pub struct Registration {
     /// `None` once `unregister` has taken it.
     task: Option<Task<Result<(), Error>>>,
     health: Health,
+}
+
+impl fmt::Debug for Registration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registration").field("health", &self.health).finish_non_exhaustive()
+    }
 }
 
 impl Services {
@@ -141,7 +148,7 @@ impl Keeper {
                 Timer::after(POLL_INTERVAL).await;
             }
         };
-        within(timeout, attempts).await.unwrap_or(Err(last_error))
+        within(timeout, Box::pin(attempts)).await.unwrap_or(Err(last_error))
     }
 
     async fn try_publish(&mut self) -> Result<bool, Error> {

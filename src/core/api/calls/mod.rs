@@ -193,8 +193,8 @@ impl Endpoint {
         Endpoint { is_authorized_once: false, ..self }
     }
 
-    /// Marks a call that waits in a queue. It notices a revocation itself, because it must leave the
-    /// queue then.
+    /// Marks a call that waits in a queue. It notices a revocation itself, because it must leave
+    /// the queue then.
     const fn queued(self) -> Endpoint {
         Endpoint { is_queued: true, ..self }
     }

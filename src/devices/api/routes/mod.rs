@@ -12,9 +12,9 @@
 //!   target          the device that a command to /devices names
 //! ```
 //!
-//! This file holds what those endpoints and the web UI share: sending commands, and `ReadScope`, which
-//! selects the devices that a client may see. A client commands an output through its key `set`,
-//! and a simulated button through its key `press`. A wire makes an input switch an output.
+//! This file holds what those endpoints and the web UI share: sending commands, and `ReadScope`,
+//! which selects the devices that a client may see. A client commands an output through its key
+//! `set`, and a simulated button through its key `press`. A wire makes an input switch an output.
 
 mod alert_switches;
 mod conditions;

@@ -14,7 +14,7 @@
 //! - `PUT` with `off keep`, or with `off` and `?keep`, holds the level against the output's rules
 //!   until the next command. `auto` lets the rules decide again.
 //! - `PUT` with `?when=back` lets an offline board execute the command when it is back online.
-//! - `GET /devices?ticket` returns a [`Ticket`], which a command can carry in a header.
+//! - `POST /devices?ticket` returns a [`Ticket`], which a command can carry in a header.
 //! - `DELETE /devices/kitchen/lamp` withdraws a pending command.
 //!
 //! Clients that cannot send a body can use `?command=on` instead.
@@ -57,6 +57,7 @@ pub(crate) async fn handle(
         "GET" | "HEAD" if name.is_empty() => list(api, caller, exchange).await,
         "GET" | "HEAD" => get(api, caller, name, exchange).await,
         "PUT" | "POST" if !name.is_empty() => put(api, caller, name, exchange).await,
+        "POST" => issue_ticket(api, caller, exchange).await,
         "DELETE" if !name.is_empty() => cancel(api, caller, name, exchange).await,
         _ => return text::method_not_allowed(exchange, ALLOW).await,
     };
@@ -70,12 +71,7 @@ pub(crate) async fn handle(
 
 /// Sends all devices and boards, or with `?local` only this board.
 async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::parse_strict(exchange.query(), &["local", "watch", "now", "ticket"])?;
-    if query.flag("ticket")? {
-        ReadScope::for_caller(api, caller).await?;
-        return send_json(exchange, json!({ "ticket": view(api)?.gateway().issue_ticket() })).await;
-    }
-
+    let query = query::parse_strict(exchange.query(), &["local", "watch", "now"])?;
     let is_local = query.flag("local")?;
     if is_watch(&query)? {
         if is_local {
@@ -229,11 +225,21 @@ async fn read_command(query: &Query, exchange: &mut Exchange<'_>) -> HandlerResu
     }
 }
 
+async fn issue_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    if !query::parse_strict(exchange.query(), &["ticket"])?.flag("ticket")? {
+        return Err(bad_request("name a device, as in POST /devices/kitchen/lamp").into());
+    }
+
+    // A ticket has the store's revision, so it is only for clients that may see a device.
+    ReadScope::for_caller(api, caller).await?;
+    send_json(exchange, json!({ "ticket": view(api)?.gateway().issue_ticket() })).await
+}
+
 fn parse_ticket(api: &Api, exchange: &Exchange<'_>) -> ApiResult<Option<Ticket>> {
     let Some(header) = exchange.header(TICKET_HEADER) else { return Ok(None) };
     match view(api)?.gateway().parse_ticket(&String::from_utf8_lossy(header)) {
         Some(ticket) => Ok(Some(ticket)),
-        None => Err(bad_request("the ticket is not valid. Get one from /devices?ticket")),
+        None => Err(bad_request("the ticket is not valid. Get one with POST /devices?ticket")),
     }
 }
 

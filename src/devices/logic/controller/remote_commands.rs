@@ -15,8 +15,8 @@
 //! A toggle is always claimed, and inverts the level that the output has when the claim succeeds.
 //!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
-//! has an unknown age. A claimed command is also dropped as late if it has crossed a command that was
-//! given on this board, because its client may have given it up for that command.
+//! has an unknown age. A claimed command is also dropped as late if it has crossed a command that
+//! was given on this board, because its client may have given it up for that command.
 //!
 //! A client simulates a press by writing a level to an input's key `press`. The board passes it to
 //! the simulated line, and reports the outcome. Deleting the key releases the input.

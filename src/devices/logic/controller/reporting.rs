@@ -48,6 +48,9 @@ impl Controller {
             device.update_output_status(now);
             device.update_control(self.readings.clock(), self.guards.durable_limit(name));
             self.state_files.update(now, device, self.link.has_synced());
+            if self.link.has_synced() {
+                device.publish_local_command();
+            }
             self.guards.record_off(device, timer);
 
             let cannot_save = self.guards.has_failed() || self.state_files.is_disk_hung;

@@ -4,9 +4,9 @@
 //! Solder follows etcd 3.6, which Debian does not package. Where that version responds differently,
 //! a step also has `expect_3_6`. Those responses are derived from etcd's source, not recorded.
 //!
-//! Each file in `cases/` is a case: a list of steps, which `replay::step` describes. The first word of
-//! its name is its group, such as `kv` or `lease`. Each group is one test against a single server.
-//! Two more tests run the cases against the leader and against a follower of three members.
+//! Each file in `cases/` is a case: a list of steps, which `replay::step` describes. The first word
+//! of its name is its group, such as `kv` or `lease`. Each group is one test against a single
+//! server. Two more tests run the cases against the leader and against a follower of three members.
 //!
 //! `CASE=kv_put_basic` runs only that case.
 

@@ -47,6 +47,10 @@ fn names_what_is_wrong_before_it_sends_anything() {
         (Client::builder(), https.as_str(), "ca_file"),
         (builder.clone().token_file(&ca), address.as_str(), "NAME.SECRET"),
         (builder.clone().token_file(server.path("missing")), address.as_str(), "missing"),
+        (builder.clone().token("a secret"), address.as_str(), "NAME.SECRET"),
+        (builder.clone().password("a:b", "secret"), address.as_str(), "colon"),
+        (builder.clone().timeout(Duration::ZERO), address.as_str(), "zero"),
+        (Client::builder().password("app", "secret"), "192.0.2.1", "unencrypted"),
         (builder.ca_file(server.path("token")), address.as_str(), "no certificate"),
     ] {
         let Err(Error::Invalid(message)) = finish(builder.connect(address)) else {
@@ -78,6 +82,33 @@ fn files_from_a_windows_editor_give_the_rights_of_the_token() {
         let Error::Request(ClientError::Refused { code, .. }) = error else { panic!("{error}") };
         assert_eq!(code, ClientError::PERMISSION_DENIED);
     }
+}
+
+#[test]
+fn takes_a_token_as_text_and_does_not_show_it() {
+    let server = Server::new().started();
+    let _ = with_token(&server, "--read-only");
+    let token = fs::read_to_string(server.path("token")).unwrap();
+    let builder = Client::builder().token(&token);
+    assert!(!format!("{builder:?}").contains(token.trim()));
+
+    let client = ok(builder.connect(server.address().to_string()));
+
+    assert_eq!(value(&client, "a"), None);
+    assert!(finish(client.kv().put("a", "1")).unwrap_err().is_denied());
+}
+
+#[test]
+fn a_wrong_password_fails_at_once() {
+    let server = Server::new().started();
+    for command in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        server.cli().ok(command);
+    }
+    let log_in = |password| Client::builder().password("root", password);
+
+    ok(ok(log_in("secret").connect(server.address().to_string())).kv().put("a", "1"));
+    let error = finish(log_in("guess").connect(server.address().to_string())).unwrap_err();
+    assert!(error.is_denied(), "{error}");
 }
 
 #[test]
@@ -122,4 +153,26 @@ fn survives_the_loss_of_the_leader_that_was_its_only_address() {
     ok(client.kv().put_with_lease("a", "3", &lease));
     ok(lease.revoke());
     assert_changes(&mut follow, &["a=3", "a deleted"]);
+}
+
+/// A debug build copies a future several times on the stack, and tokio's threads have only 2 MiB.
+#[test]
+fn the_futures_of_calls_are_small() {
+    let server = Server::new().started();
+    let client = connect(server.address());
+    let (kv, lamp, services) = (client.kv(), client.device("lamp"), client.services());
+
+    let sizes = [
+        size_of_val(&Client::connect("localhost")),
+        size_of_val(&kv.get_prefix("a")),
+        size_of_val(&kv.put("a", "1")),
+        size_of_val(&kv.follow("a").next()),
+        size_of_val(&client.lease(LONG_TTL)),
+        size_of_val(&client.lock("a", LONG_TTL)),
+        size_of_val(&lamp.on()),
+        size_of_val(&lamp.state()),
+        size_of_val(&services.register("web", 80)),
+        size_of_val(&services.resolve("web")),
+    ];
+    assert!(sizes.iter().all(|bytes| *bytes < 8 << 10), "{sizes:?}");
 }

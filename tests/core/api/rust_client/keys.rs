@@ -88,6 +88,71 @@ fn threads_that_compare_and_swap_lose_no_update() {
 }
 
 #[test]
+fn a_revision_shows_a_key_that_was_changed_and_changed_back() {
+    let server = Server::new().started();
+    let kv = connect(server.address()).kv();
+
+    let created = ok(kv.put_if_revision("a", "1", 0)).unwrap();
+    assert_eq!(ok(kv.put_if_revision("a", "1", 0)), None);
+    let rewritten = ok(kv.put_returning_revision("a", "1"));
+
+    assert_eq!(ok(kv.get("a")).unwrap().revision(), rewritten);
+    assert_eq!(ok(kv.put_if_revision("a", "2", created)), None);
+    assert_eq!(ok(kv.put_if_revision("a", "2", rewritten)), Some(rewritten + 1));
+}
+
+#[test]
+fn a_transaction_changes_all_keys_or_none() {
+    let server = Server::new().started();
+    let client = connect(server.address());
+    let lease = ok(client.lease(LONG_TTL));
+    ok(client.kv().put("from", "job"));
+    let moving = client.kv().transaction().if_value("from", "job").if_absent("to");
+    let moving = moving.delete("from").put_with_lease("to", "job", &lease);
+
+    assert_eq!(ok(moving.clone().if_value("other", "").commit()), None);
+    let duplicate = finish(moving.clone().put("to", "twice").commit()).unwrap_err();
+    assert!(!duplicate.may_have_applied() && !duplicate.is_transient(), "{duplicate}");
+    assert_eq!((value(&client, "from").is_some(), value(&client, "to")), (true, None));
+
+    let revision = ok(moving.commit()).unwrap();
+    assert_eq!(value(&client, "from"), None);
+    assert_eq!(ok(client.kv().get("to")).unwrap().revision(), revision);
+
+    ok(lease.revoke());
+    assert_eq!(value(&client, "to"), None);
+}
+
+#[test]
+fn deletes_a_prefix_but_not_everything() {
+    let server = Server::new().started();
+    let kv = connect(server.address()).kv();
+    for key in ["a", "a/1", "a/2", "a0"] {
+        ok(kv.put(key, ""));
+    }
+
+    assert!(matches!(finish(kv.delete_prefix("")), Err(Error::Invalid(_))));
+    assert_eq!(ok(kv.delete_prefix("a/")), 2);
+    assert_eq!(ok(kv.get_prefix("a")).len(), 2);
+}
+
+#[test]
+fn an_error_tells_whether_a_write_may_have_been_applied() {
+    let mut server = Server::new().started();
+    let builder = Client::builder().timeout(Duration::from_secs(2));
+    let connect = || finish(builder.clone().connect(server.address().to_string()));
+    let kv = wait::until_ok(wait::TIMEOUT, connect).kv();
+
+    server.pause();
+    let error = finish(kv.put("a", "1")).unwrap_err();
+    assert!(error.is_transient() && error.may_have_applied(), "{error}");
+
+    server.kill();
+    let error = finish(kv.put("a", "1")).unwrap_err();
+    assert!(error.is_transient() && !error.may_have_applied(), "{error}");
+}
+
+#[test]
 fn dropping_a_lease_deletes_its_keys() {
     let server = Server::new().started();
     let client = connect(server.address());
@@ -118,4 +183,15 @@ fn a_lease_outlasts_an_outage_without_being_polled_until_it_is_revoked() {
     server.cli().ok(format!("lease revoke {:x}", lease.id()));
     assert_eq!(finish(lease.lost()), Error::LeaseLost);
     assert_eq!(finish(client.kv().put_with_lease("a", "1", &lease)), Err(Error::LeaseLost));
+}
+
+#[test]
+fn a_value_that_the_server_stops_reading_is_rejected_for_good() {
+    let server = Server::new().started();
+    let kv = connect(server.address()).kv();
+
+    let error = finish(kv.put("big", vec![0; 20 << 20])).unwrap_err();
+
+    assert!(!error.is_transient() && !error.may_have_applied(), "{error:?}");
+    ok(kv.put("small", "1"));
 }

@@ -38,6 +38,65 @@ fn takes_turns_with_the_lock_command() {
 }
 
 #[test]
+fn keys_without_a_lease_neither_hold_a_lock_nor_hide_its_holder() {
+    let server = Server::new().started();
+    let client = connect(server.address());
+    ok(client.kv().put("pump/state", "on"));
+    server.cli().ok("lock pump -- true");
+
+    let held = ok(client.lock("pump", LONG_TTL));
+    for number in 0..20 {
+        ok(client.kv().put_if_locked(format!("pump/{number}"), "", &held));
+    }
+    assert!(ok(client.try_lock("pump", LONG_TTL)).is_none());
+
+    ok(held.unlock());
+    assert!(ok(client.try_lock("pump", LONG_TTL)).unwrap().is_held());
+}
+
+#[test]
+fn a_holder_whose_key_loses_its_lease_loses_the_lock() {
+    let server = Server::new().started();
+    let client = connect(server.address());
+    let held = ok(client.lock("pump", LONG_TTL));
+    let waiter = smol::spawn({
+        let client = client.clone();
+        async move { client.lock("pump", LONG_TTL).await }
+    });
+    wait_for_queue(&client, 2);
+
+    ok(client.kv().put(held.key(), "mine"));
+
+    assert!(ok(waiter).is_held());
+    assert_eq!(finish(client.kv().put_if_locked("a", "1", &held)), Err(Error::LockLost));
+    assert_eq!(finish(held.lost()), Error::LockLost);
+}
+
+#[test]
+fn a_failed_try_leaves_no_key_in_the_queue() {
+    let server = Server::new().started();
+    let client = connect(server.address());
+    let _held = ok(client.try_lock("pump", LONG_TTL)).unwrap();
+
+    assert!(ok(client.try_lock("pump", LONG_TTL)).is_none());
+
+    assert_eq!(ok(client.kv().get_prefix("pump/")).len(), 1);
+}
+
+#[test]
+fn the_candidates_and_observers_of_an_election_ignore_keys_without_a_lease() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("put pump/state on");
+    let observer = cli.spawn("elect --listen pump");
+
+    let _candidate = cli.spawn("elect pump hall");
+
+    let leaders = observer.wait_for_stdout(|text| text.ends_with("hall\n"));
+    assert!(!leaders.contains("pump/state"), "{leaders}");
+}
+
+#[test]
 fn dropping_a_pending_or_held_lock_releases_it() {
     let server = Server::new().started();
     let client = connect(server.address());

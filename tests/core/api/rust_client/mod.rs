@@ -2,9 +2,11 @@
 
 mod connecting;
 pub(crate) mod examples;
+mod faults;
 mod following;
 mod keys;
 mod locks;
+mod shared_stream;
 
 use std::time::Duration;
 

@@ -376,22 +376,32 @@ impl BoardPair {
         panic!("the controllers are in a loop");
     }
 
+    /// Passes new revisions to a running board that has a quorum, without executing its effects.
+    pub(crate) fn deliver_changes(&mut self, board: usize) {
+        let member = &mut self.boards[board];
+        if member.is_connected {
+            let watched = mem::replace(&mut member.watched_revision, self.store.history.len());
+            let changes = self.store.history[watched..].concat();
+            member
+                .controller
+                .as_mut()
+                .unwrap()
+                .keys_changed(self.now - member.started_at, &changes);
+        }
+    }
+
     /// Returns whether the controller had any effects.
     fn poll(&mut self, board: usize) -> bool {
         self.repeat_check_before_changes(board);
 
         let wall_clock = self.wall_clock(board);
-        let member = &mut self.boards[board];
-        let Some(controller) = &mut member.controller else { return false };
-        let uptime = self.now - member.started_at;
-
+        let Some(controller) = &mut self.boards[board].controller else { return false };
         controller.set_wall_clock(wall_clock);
-        if member.is_connected {
-            let watched = mem::replace(&mut member.watched_revision, self.store.history.len());
-            controller.keys_changed(uptime, &self.store.history[watched..].concat());
-        }
+        self.deliver_changes(board);
 
-        let effects = controller.poll(uptime);
+        let member = &mut self.boards[board];
+        let uptime = self.now - member.started_at;
+        let effects = member.controller.as_mut().unwrap().poll(uptime);
         let is_busy = !effects.is_empty();
         for effect in effects {
             self.execute(board, uptime, effect);

@@ -5,6 +5,7 @@
 //! hardware and virtual time. This file defines the kinds of devices that tests add to a board.
 
 mod alarms;
+mod crossed_commands;
 mod fixture;
 mod hardware;
 mod inputs;

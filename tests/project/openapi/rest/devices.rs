@@ -8,13 +8,14 @@ use serde_json::{Value, json};
 
 use super::operation::Operation;
 use crate::project::openapi::builders::{
-    Annotate as _, JSON, array_of, boolean, integer, map_of, object, path_parameter_with_slashes,
-    query_flag, query_parameter, response, schema_ref, string, string_enum,
+    Annotate as _, JSON, array_of, boolean, header_parameter, integer, map_of, object,
+    path_parameter_with_slashes, query_flag, query_parameter, response, schema_ref, string,
+    string_enum,
 };
 use crate::project::openapi::errors::{ErrorFormat, error_responses};
 
 pub(super) fn add_paths(paths: &mut Value) {
-    paths["/devices"] = json!({"get": list_devices()});
+    paths["/devices"] = json!({"get": list_devices(), "post": issue_ticket()});
 
     let device = path_parameter_with_slashes("device").doc("`BOARD/NAME`, such as `kitchen/lamp`.");
     paths["/devices/{device}"] = json!({
@@ -86,6 +87,8 @@ fn send_command() -> Value {
             .doc("With `back`, an offline board executes the command when it is online again."),
         query_parameter("as", string())
             .doc("The name to record as the cause. It is ignored if the client has a credential."),
+        header_parameter("Solder-Ticket")
+            .doc("Rejects the command if the device has had another since this ticket."),
     ];
     let commands = "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min`, \
         `off keep`, `auto` or `input pull-up`. A virtual number takes a number such as `21.5`, \
@@ -95,6 +98,20 @@ fn send_command() -> Value {
         .parameters(parameters)
         .text_request_body(commands)
         .returns_json(schema_ref("CommandResult"))
+        .build()
+}
+
+fn issue_ticket() -> Value {
+    let mut flag = query_flag("ticket").doc("Must be true.");
+    flag["required"] = json!(true);
+    flag["schema"]["default"] = json!(true);
+
+    let properties =
+        json!({"ticket": string().doc("For the header `Solder-Ticket` of a command.")});
+    let summary = "Returns a ticket, which keeps a delayed command from undoing a later one";
+    operation_with_json_errors("Devices_Ticket", summary)
+        .parameters([flag])
+        .returns_json(object(properties).required(&["ticket"]))
         .build()
 }
 

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::operation::Operation;
 use crate::project::openapi::builders::{
-    Annotate as _, JSON, array_of, boolean, integer, map_of, object, path_parameter, query_flag,
-    query_parameter, schema_ref, string, string_enum,
+    Annotate as _, JSON, array_of, boolean, header_parameter, integer, map_of, object,
+    path_parameter, query_flag, query_parameter, schema_ref, string, string_enum,
 };
 
 pub(super) fn add_paths(paths: &mut Value) {
@@ -55,6 +55,7 @@ fn register() -> Value {
         form, such as `port=8080&check=/health`. In a form or query, separate list items with \
         commas.";
 
+    parameters.push(registrant());
     Operation::new("Services_Register", "Registers a service on this board")
         .parameters(parameters)
         .request_body(body_description, JSON, schema_ref("ServiceDefinition"))
@@ -62,10 +63,17 @@ fn register() -> Value {
         .build()
 }
 
+fn registrant() -> Value {
+    header_parameter("Solder-Registrant").doc(
+        "A random text for each run of a program. With it, a removal of a temporary service does \
+         not remove what a later run has registered.",
+    )
+}
+
 fn remove() -> Value {
     let temporary = query_flag("temporary").doc("Removes the service only if it is temporary.");
     Operation::new("Services_Remove", "Removes a service from this board")
-        .parameters([instance_id(), temporary])
+        .parameters([instance_id(), temporary, registrant()])
         .returns_confirmation()
         .build()
 }

@@ -6,8 +6,8 @@
 //! each response is compared with the expected ID, and no board is counted twice.
 //!
 //! The request for such a member is then *relayed*: the board that the command is connected to
-//! passes it on over the peer connections. Output names a relayed member instead of showing its URL.
-//! In etcdctl mode nothing is relayed, and the member is skipped.
+//! passes it on over the peer connections. Output names a relayed member instead of showing its
+//! URL. In etcdctl mode nothing is relayed, and the member is skipped.
 
 use std::fmt::Display;
 

@@ -132,6 +132,16 @@ impl Device {
         }
     }
 
+    /// Gives the state a new version if a local command has ended without changing it, for example
+    /// because the driver has failed. Other boards learn of the command only that way.
+    pub(crate) fn publish_local_command(&mut self) {
+        let has_ended = self.output.as_ref().is_some_and(|output| !output.has_attempt());
+        if has_ended && self.mailbox.version_before_local == Some(self.saved.version) {
+            self.raise_version(self.saved.version.saturating_add(1));
+            self.mark_changed(Urgency::Immediate);
+        }
+    }
+
     pub(crate) fn has_unpublished_command(&self, keys: &DeviceKeys) -> bool {
         self.mailbox.version_before_local >= Some(keys.saved_version())
     }

@@ -1,0 +1,37 @@
+//! Detects a request whose client has given up while this server was frozen or stalled.
+//!
+//! The kernel accepts connections and data while the process is stopped, so the server cannot time
+//! that wait itself. A closed connection alone proves nothing: some clients close it, or their half
+//! of it, as soon as they have sent a request.
+
+use std::os::fd::{AsFd, AsRawFd as _};
+
+/// A request that has waited this long was delayed by the server.
+const WAIT_MS_MIN: u32 = 1000;
+
+const TCP_ESTABLISHED: u8 = 1;
+
+/// The beginning of Linux's `struct tcp_info`, which is the same on all architectures.
+#[derive(Default)]
+#[repr(C)]
+struct TcpInfo {
+    state: u8,
+    _flags: [u8; 7],
+    _counters: [u32; 11],
+    last_data_received_ms_ago: u32,
+}
+
+/// Returns false for a unix socket.
+#[allow(unsafe_code)]
+pub(super) fn has_given_up(socket: impl AsFd) -> bool {
+    let fd = socket.as_fd().as_raw_fd();
+    let mut info = TcpInfo::default();
+    let pointer = (&raw mut info).cast::<libc::c_void>();
+    let mut size = size_of::<TcpInfo>() as libc::socklen_t;
+
+    // SAFETY: the socket is open, the kernel writes at most `size` bytes to `info`, and any bytes
+    // are valid for its fields.
+    let result =
+        unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, pointer, &raw mut size) };
+    result == 0 && info.state != TCP_ESTABLISHED && info.last_data_received_ms_ago >= WAIT_MS_MIN
+}
