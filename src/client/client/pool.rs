@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Endpoint;
 use super::connection::Connection;
 
-/// A board serves few connections, so a burst of concurrent calls must not keep all of its own.
+/// A board serves few connections, so most of them are closed after a burst of concurrent calls.
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 4;
 
 pub(super) struct Pool {

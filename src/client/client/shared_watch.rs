@@ -161,7 +161,7 @@ struct Relay {
     subscribers: BTreeMap<i64, Subscriber>,
     last_id: i64,
     /// The watches whose `created` message has not arrived. A rejection has no ID, so only the
-    /// order tells whom it is for.
+    /// order identifies its watch.
     unconfirmed: VecDeque<i64>,
     /// The stream lacks a subscriber's watch, or sends events that nobody wants.
     is_outdated: bool,

@@ -17,7 +17,7 @@ use crate::{DeviceName, DeviceRegistry, DeviceState, Health, Level};
 /// Longer than a command normally takes, also if it runs a program on another board.
 const COMMAND_TIME: Duration = Duration::from_secs(2);
 
-/// The most presses that are restored at once. It bounds the events for a line that oscillates.
+/// The most presses that one update restores. It bounds the events for a line that oscillates.
 const RESTORED_PRESSES_MAX: u64 = 16;
 
 #[derive(Debug, PartialEq)]
