@@ -1,10 +1,11 @@
 //! `GET /devices?watch` sends the state of each device, and then one event for each change.
 
 use std::fs;
+use std::time::Instant;
 
 use serde_json::{Value, json};
 use test_support::http::{Connection, Request, Stream};
-use test_support::{Cluster, Server};
+use test_support::{Cluster, Server, wait};
 
 use super::fixture::reload::{LAMP, PUMP, ReloadFixture};
 use super::fixture::server::{DeviceServer, NOON};
@@ -53,8 +54,11 @@ impl Watch {
 
     /// Returns the name and the data of the next event, or `None` if the stream has ended.
     fn next_event(&mut self) -> Option<(String, Value)> {
+        // The server's keepalive comments prevent the connection's timeout.
+        let deadline = Instant::now() + wait::TIMEOUT;
         let mut name = String::new();
         loop {
+            assert!(Instant::now() < deadline, "no event has arrived");
             let line = match self.0.message() {
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return None,
                 line => String::from_utf8(line.unwrap()?).unwrap(),
