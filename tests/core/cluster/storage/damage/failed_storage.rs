@@ -11,7 +11,7 @@ use super::card::Card;
 use super::devices::{
     AS_ROOT, COLD, WARM, cycle_thermostat, set_temperature, switches, wait_for_heater,
 };
-use super::fixture::DAMAGED;
+use super::fixture::{DAMAGED, wait_for_saved_access};
 use crate::devices::fixture::{cut_power, install_recording_relay, recorded_levels, set_config};
 
 const CONFIG: &str = "
@@ -52,6 +52,8 @@ fn set_up_devices(server: &Server) {
     server.cli().retry("gpio wire m0/temp m0/heater --below 20 --until 21");
     server.cli().retry("gpio set m0/lamp on");
     wait::until("the rules are saved", || server.data_dir().join("past/rules.json").exists());
+    // Without the WAL and `member.toml`, only this file identifies the member.
+    wait_for_saved_access(server);
 }
 
 /// Open files keep working, so the WAL fails only when it needs a new file.
@@ -89,10 +91,6 @@ fn assert_only_devices_work(server: &Server, cause: &str) {
 fn a_single_board_runs_its_devices_without_its_wal() {
     let mut server = new_board().started();
     set_up_devices(&server);
-    // Without `member.toml`, only this file identifies the member. It is saved in the background.
-    wait::until("the access rules are saved", || {
-        server.data_dir().join("past/saved-access").exists()
-    });
     server.cli().ok("put alarm only-in-the-wal");
     cut_power(&mut server);
     let card = Card(server.data_dir());

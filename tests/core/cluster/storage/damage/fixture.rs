@@ -2,15 +2,17 @@
 //! work while the board is down.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use test_support::client::{CallError, b64, prefix_end};
 use test_support::fault::Hold;
 use test_support::http::{Connection, Request};
 use test_support::wait::{self, TIMEOUT};
-use test_support::{Client, Cluster, require};
+use test_support::{Client, Cluster, Server, require};
 
 use super::card::{self, Card};
 use crate::cluster::helpers::requests::elements;
@@ -59,6 +61,18 @@ pub(super) fn start_cluster_with(prepare: impl FnOnce(&mut Cluster)) -> Cluster 
 
 pub(super) fn card_of(cluster: &Cluster, member: usize) -> Card {
     Card(cluster.data_dir(member))
+}
+
+/// Waits until a new board's `past/saved-access` has the board's own row. The file is written in
+/// the background, and its first version may be from before the board has published that row.
+pub(super) fn wait_for_saved_access(server: &Server) {
+    let client_url = format!("http://{}", server.address());
+    wait::until("the access rules are saved", || {
+        let text = fs::read_to_string(server.data_dir().join("past/saved-access"));
+        let text = text.unwrap_or_default();
+        let rules = BASE64_STANDARD.decode(text.lines().last().unwrap_or_default()).unwrap();
+        String::from_utf8_lossy(&rules).contains(&client_url)
+    });
 }
 
 pub(super) fn store_settings(cluster: &Cluster) {

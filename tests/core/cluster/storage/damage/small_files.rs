@@ -10,7 +10,7 @@ use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, assert_contains, require, wait};
 
 use super::devices::{COLD, set_temperature, switches, wait_for_heater};
-use super::fixture::{CARD_FAILING, DAMAGED, REPAIRED, conditions};
+use super::fixture::{CARD_FAILING, DAMAGED, REPAIRED, conditions, wait_for_saved_access};
 use crate::devices::fixture::{
     cut_power, install_recording_relay, recorded_levels, run_fail_safe, set_config,
 };
@@ -247,7 +247,7 @@ fn a_failed_write_deletes_the_saved_tokens_only_after_a_revocation() {
     let mut server = new_server();
     server.start();
     let read = || fs::read(server.data_dir().join(FILE)).ok();
-    wait::until("the file is saved", || read().is_some());
+    wait_for_saved_access(&server);
 
     let obstacle = block_writes(&server, FILE);
     let before = read();
