@@ -163,7 +163,7 @@ struct Relay {
     /// The watches whose `created` message has not arrived. A rejection has no ID, so only the
     /// order identifies its watch.
     unconfirmed: VecDeque<i64>,
-    /// The stream lacks a subscriber's watch, or sends events that nobody wants.
+    /// The stream lacks a subscriber's watch, or sends events that no subscriber wants.
     is_outdated: bool,
     /// The header with the highest revision so far.
     newest: ResponseHeader,
