@@ -80,6 +80,7 @@ fn the_advice_for_a_damaged_wal_keeps_the_earlier_writes() {
     let card = Card(server.data_dir());
     put_settings(server.address());
     server.cli().ok("put alarm only-in-the-wal");
+    server.cli().ok("put later 1");
     server.kill();
     card.destroy_in_wal("only-in-the-wal");
     let damaged = card.image();

@@ -53,9 +53,16 @@ impl Card {
     }
 
     /// Overwrites each copy of `text` in the WAL, which no checksum can undo.
+    ///
+    /// A later write must follow. Damage to the last batch can look like a power cut, depending on
+    /// which of the board's own writes happen to share that batch.
     #[track_caller]
     pub(crate) fn destroy_in_wal(&self, text: &str) {
-        replace_text(&self.wal_segments(), text, &vec![b'?'; text.len()]);
+        let segments = self.wal_segments();
+        let is_last = segments.iter().any(|segment| is_in_last_block(segment, text));
+        assert!(!is_last, "no write follows {text:?}");
+
+        replace_text(&segments, text, &vec![b'?'; text.len()]);
     }
 
     /// Drops the end of the WAL, from the first block that has `text`.
@@ -96,9 +103,18 @@ pub(super) fn read_image(files: Vec<PathBuf>) -> Image {
 /// Returns the offsets of `text` in a file. A missing file has none.
 pub(super) fn find(file: &Path, text: &str) -> Vec<usize> {
     let bytes = fs::read(file).unwrap_or_default();
-    let used_blocks = bytes.chunks(BLOCK_BYTES).rposition(is_used).map_or(0, |last| last + 1);
-    let end = bytes.len().min(used_blocks * BLOCK_BYTES);
+    let end = bytes.len().min(used_blocks(&bytes) * BLOCK_BYTES);
     (0..end).filter(|&offset| bytes[offset..].starts_with(text.as_bytes())).collect()
+}
+
+fn is_in_last_block(file: &Path, text: &str) -> bool {
+    let blocks = used_blocks(&fs::read(file).unwrap());
+    find(file, text).iter().any(|offset| offset / BLOCK_BYTES + 1 == blocks)
+}
+
+/// Counts the blocks up to the last one that is used.
+fn used_blocks(bytes: &[u8]) -> usize {
+    bytes.chunks(BLOCK_BYTES).rposition(is_used).map_or(0, |last| last + 1)
 }
 
 pub(super) fn is_used(block: &[u8]) -> bool {

@@ -92,6 +92,7 @@ fn a_single_board_runs_its_devices_without_its_wal() {
     let mut server = new_board().started();
     set_up_devices(&server);
     server.cli().ok("put alarm only-in-the-wal");
+    server.cli().ok("put later 1");
     cut_power(&mut server);
     let card = Card(server.data_dir());
     card.destroy_in_wal("only-in-the-wal");
