@@ -12,6 +12,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future;
+use solder_base::blocking::unblock;
 use solder_base::signal::returning;
 use solder_cluster::member::FatalError;
 use solder_cluster::startup::Departure;
@@ -82,7 +83,7 @@ impl Shutdown {
         }
         if error.is_removal {
             let data_dir = settings.data_dir.clone();
-            smol::unblock(move || Departure::record_removal(&data_dir)).await;
+            unblock(move || Departure::record_removal(&data_dir)).await;
         }
 
         self.extensions_stopped.clone().triggered().await;

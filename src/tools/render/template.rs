@@ -8,6 +8,7 @@ use std::{fs, io, mem};
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
+use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_client::client::Client;
 use solder_process::{CliError, CliResult, ErrorCode, go};
@@ -62,7 +63,7 @@ impl Template<'_> {
         let path = self.path.clone();
         let is_strict = self.is_strict;
         let options = self.client.options().clone();
-        smol::unblock(move || render_blocking(&path, is_strict, Client::new(options))).await
+        unblock(move || render_blocking(&path, is_strict, Client::new(options))).await
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use smol::lock::OnceCell;
+use solder_base::blocking::unblock;
 use solder_base::input::Url;
 use solder_base::order::move_to_front;
 use solder_base::signal::within;
@@ -111,7 +112,7 @@ impl Resolver {
             state.threads += 1;
             let state = self.state.clone();
             let look_up = self.look_up.clone();
-            smol::unblock(move || work_off_queue(&state, &*look_up)).detach();
+            unblock(move || work_off_queue(&state, &*look_up)).detach();
         }
         Ok(lookup)
     }
