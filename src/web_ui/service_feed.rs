@@ -77,7 +77,19 @@ impl ServiceFeed {
 }
 
 /// Returns the JSON of each instance that was added, changed or removed.
-async fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
+async fn differences(mut previous: &[Rc<Entry>], mut current: &[Rc<Entry>]) -> Vec<String> {
+    // The catalog keeps its unchanged entries, in the same order.
+    while let ([old, other_old @ ..], [new, other_new @ ..]) = (previous, current)
+        && Rc::ptr_eq(old, new)
+    {
+        (previous, current) = (other_old, other_new);
+    }
+    while let ([other_old @ .., old], [other_new @ .., new]) = (previous, current)
+        && Rc::ptr_eq(old, new)
+    {
+        (previous, current) = (other_old, other_new);
+    }
+
     let mut unmatched = BTreeMap::new();
     for entry in previous {
         unmatched.insert((&entry.id, &entry.board), entry);

@@ -165,6 +165,7 @@ mod tests {
     use solder_base::types::Revision;
 
     use super::*;
+    use crate::controller::Changes;
     use crate::{KeyPart, ListedDevice, Report};
 
     /// A client of the device `hall/lamp`, which starts off.
@@ -197,7 +198,8 @@ mod tests {
         }
 
         fn receive(&mut self, report: Report) -> String {
-            self.registry.set_local_reports([("lamp".to_owned(), report)].into());
+            self.registry
+                .set_local_reports(Changes::complete([("lamp".to_owned(), report)].into()));
             self.events()
         }
 
@@ -260,7 +262,7 @@ mod tests {
     #[test]
     fn a_removed_device_is_deleted_once() {
         let mut client = Client::new();
-        client.registry.set_local_reports(BTreeMap::new());
+        client.registry.set_local_reports(Changes::complete(BTreeMap::new()));
 
         assert_eq!(client.events(), "deleted");
         assert_eq!(client.events(), "");

@@ -185,6 +185,15 @@ impl BoardList {
         serde_json::from_slice(value).ok()
     }
 
+    /// Like `parse`, but omits all devices except this one.
+    pub fn parse_only(value: &[u8], device: &str) -> Option<BoardList> {
+        let mut list = BoardList::parse(value)?;
+        if let Some(devices) = &mut list.devices {
+            *devices = devices.remove_entry(device).into_iter().collect();
+        }
+        Some(list)
+    }
+
     pub fn key(board: &str) -> Bytes {
         format!("{DEVICES}{board}").into_bytes().into()
     }

@@ -23,8 +23,8 @@ use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeo
 use solder_cluster::board::record;
 use solder_cluster::member::Cluster;
 use solder_device_logic::controller::{
-    Config, Controller, Dimming, Effect, Guards, LeftOnOutputs, ReportCheck, RestartCounts,
-    Restarts, SavedOutputs,
+    Changes, Config, Controller, Dimming, Effect, Guards, KnownOutputs, LeftOnOutputs, ReportCheck,
+    RestartCounts, Restarts, SavedOutputs, SavedState,
 };
 use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_programs::{Program, ProgramRunner};
@@ -32,6 +32,7 @@ use solder_programs::{Program, ProgramRunner};
 use super::capacity::{CapacityMonitor, DeviceCounts};
 use super::clock::{ClockMonitor, unix_time_of_zero};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
+use super::encoded_map::EncodedMap;
 use super::gateway::CommandSender;
 use super::guard_file::GuardFile;
 use super::handle::{AgentInbox, AgentRequest, LevelMask, LocalCommand, ReportStats};
@@ -111,6 +112,8 @@ pub(super) struct DeviceAgent {
     /// Removing an entry discards the result of that sensor's running read.
     pub(super) sensor_memories: BTreeMap<String, Rc<Cell<SensorMemory>>>,
     pub(super) files: StateFiles,
+    /// The outputs in the file that survives a crash.
+    live_outputs: EncodedMap,
     pub(super) guard_file: GuardFile,
     pub(super) known: KnownOutputsFile,
     pub(super) history: HistoryRecorder,
@@ -182,7 +185,7 @@ impl DeviceAgent {
         // `plan` has the detected renames, and the keys as if they had already been moved.
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
         history.rename(&plan.names).await;
-        let known = KnownOutputsFile::open(&cluster, &data_dir, &plan.names).await;
+        let (known, known_outputs) = KnownOutputsFile::open(&cluster, &data_dir, &plan.names).await;
 
         let mut files = StateFiles::new(&data_dir, &cluster.id().to_string());
         files.lacks_store = cluster.has_storage_failed();
@@ -215,8 +218,11 @@ impl DeviceAgent {
 
         let lines = OpenLines::new(&settings.chips);
         let list = board_list(&cluster, &settings, &lines, sensors);
-        let config =
-            controller_config(&cluster, &settings, list, guards, &outputs, restarts, &known);
+        let config = Config {
+            rewinds: known.rewinds(),
+            known: known_outputs,
+            ..controller_config(&cluster, &settings, list, guards, &outputs, restarts)
+        };
 
         DeviceAgent {
             started: Instant::now(),
@@ -229,6 +235,7 @@ impl DeviceAgent {
             programs: ProgramRunner(settings.command_socket),
             sensor_memories: BTreeMap::new(),
             files,
+            live_outputs: EncodedMap::default(),
             guard_file,
             known,
             history,
@@ -310,7 +317,7 @@ impl DeviceAgent {
             Effect::Lease(lease) => self.renew_lease(lease),
             Effect::CheckReports(check) => self.check_reports(check),
             Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
-            Effect::Save { all, durable, left_on } => self.save(all, durable, left_on),
+            Effect::Save { changes, durable, left_on } => self.save(&changes, durable, left_on),
             Effect::SaveGuards(guards) => self.save_guards(guards),
             Effect::SaveRestarts(counts) => self.save_restarts(counts),
             Effect::Reply { id, outcome, state, is_replicated, control } => {
@@ -374,15 +381,20 @@ impl DeviceAgent {
         });
     }
 
-    /// Saves `all` so that it survives a crash, and the rest so that it survives a power cut.
-    fn save(&mut self, all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs) {
+    /// Saves `changes` so that they survive a crash, and the rest so that it survives a power cut.
+    fn save(
+        &mut self,
+        changes: &Changes<SavedState>,
+        durable: Option<SavedOutputs>,
+        left_on: LeftOnOutputs,
+    ) {
         // After the stop, `solder fail-safe` relies on the files. Another write would erase what
         // `mark_stopped` has recorded.
         if self.waiters.has_stopped {
             return;
         }
 
-        let write = self.files.clone().save(all, durable, left_on);
+        let write = self.files.save(&mut self.live_outputs, changes, durable, left_on);
         self.spawn(write, |agent, now, result| {
             agent.controller.saved(now, result.map_err(EffectError::new));
         });
@@ -548,8 +560,7 @@ impl DeviceAgent {
         or(job, or(external, or(token, timer))).await
     }
 
-    /// Handles the jobs that have finished already. They then share one poll of the controller,
-    /// whose cost grows with the number of rules.
+    /// Handles the jobs that have finished already. They then share one poll of the controller.
     async fn finish_ready_jobs(&mut self) {
         for _ in 0..self.jobs.len() {
             let Some(handle_result) = poll_once(first_finished(&mut self.jobs)).await else {
@@ -793,7 +804,6 @@ fn controller_config(
     guards: Option<Guards>,
     outputs: &RestoredOutputs,
     restarts: Restarts,
-    known: &KnownOutputsFile,
 ) -> Config {
     let devices = settings.devices.iter().map(|(name, device)| (name.clone(), device.spec()));
 
@@ -801,8 +811,8 @@ fn controller_config(
         board: cluster.name(),
         start_number: cluster.start_number(),
         has_always_stamped: cluster.has_always_stamped(),
-        rewinds: known.rewinds(),
-        known: known.outputs().clone(),
+        rewinds: 0,
+        known: KnownOutputs::default(),
         list,
         devices: devices.collect(),
         allows_free_lines: settings.allows_free_lines,

@@ -83,7 +83,7 @@ pub(super) fn cancel_returns(cluster: &Cluster, controller: &mut Controller) {
 /// Waits until `cancel_returns` has something to do. Cancel-safe.
 pub(super) async fn wait_for_ended_return(cluster: &Cluster, controller: &Controller) {
     let returns = controller.returns_of_tokens();
-    let tokens: Vec<String> = returns.into_iter().map(|(_, token)| token).collect();
+    let tokens: Vec<String> = returns.into_values().collect();
     if tokens.is_empty() {
         return std::future::pending().await;
     }

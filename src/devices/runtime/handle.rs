@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
-use solder_device_logic::controller::Controller;
+use solder_device_logic::controller::{Changes, Controller, Cursor};
 use solder_device_logic::{Action, Bias, Command, Failure, Level, Number, Report};
 
 use super::agent::{DeviceAgent, ReplySender};
@@ -207,6 +207,24 @@ impl AgentHandle {
     /// not have yet.
     pub async fn reports(&self) -> BTreeMap<String, Report> {
         self.call(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
+    }
+
+    pub async fn report(&self, name: &str) -> Option<Report> {
+        let name = name.to_owned();
+        self.call(move |agent, now| agent.controller.report(now, &name)).await?
+    }
+
+    /// Returns those of `reports` that may have changed since the last call with this cursor.
+    pub(super) async fn changed_reports(&self, cursor: &mut Cursor) -> Changes<Report> {
+        let mut next = *cursor;
+        let read = move |agent: &mut DeviceAgent, now| {
+            (agent.controller.changed_reports(now, &mut next), next)
+        };
+
+        let has_stopped = || (Changes::complete(BTreeMap::new()), Cursor::default());
+        let (changes, next) = self.call(read).await.unwrap_or_else(has_stopped);
+        *cursor = next;
+        changes
     }
 
     /// Returns a channel that signals each change of `reports`. The signal does not say what has

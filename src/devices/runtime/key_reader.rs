@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use solder_base::key_limits::KeyProblem;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_cluster::member::{Cluster, WatchStream, into_events};
-use solder_device_logic::{BoardList, DEVICES, KeyRow};
+use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow};
 use solder_mvcc::store::{RecordRef, RevRecord};
 
 use super::key_filter::KeyFilter;
@@ -55,6 +55,26 @@ impl KeyReader {
         };
 
         self.revision = self.cluster.scan(range, self.revision, &mut visit).await?;
+        Ok(records)
+    }
+
+    /// Returns the keys of one device, and its board's list without the other devices.
+    pub(super) async fn read_device(
+        &mut self,
+        device: &DeviceName,
+    ) -> Result<Vec<RevRecord>, Error> {
+        let mut records = Vec::new();
+        let mut visit = |record: RecordRef<'_>| {
+            if let Some(list) = BoardList::parse_only(record.value, &device.name) {
+                let value = &serde_json::to_vec(&list).expect("a parsed list serializes");
+                records.extend(self.filter.admit(RecordRef { value, ..record }));
+            }
+        };
+        let list_key = KeyRange::single(BoardList::key(&device.board));
+        self.revision = self.cluster.scan(list_key, self.revision, &mut visit).await?;
+
+        let prefix = format!("{DEVICES}{device}/");
+        records.extend(self.read(KeyRange::prefix(prefix.as_bytes()), |_| true).await?);
         Ok(records)
     }
 

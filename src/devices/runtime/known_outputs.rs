@@ -13,6 +13,7 @@
 //! other member could tell it in time.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -21,9 +22,10 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{OUTPUTS_KEPT, WRITES_LOST};
 use solder_cluster::board::record::{self, CheckedFile};
 use solder_cluster::member::Cluster;
-use solder_device_logic::controller::{Kept, KnownOutputs};
+use solder_device_logic::controller::{Changes, Kept, KnownOutput, KnownOutputs};
 
 use super::agent::DeviceAgent;
+use super::encoded_map::{EncodedMap, json_with};
 use super::state_files::with_new_names;
 
 const FILE_NAME: &str = "outputs.json";
@@ -40,8 +42,9 @@ struct Content {
 
 pub(super) struct KnownOutputsFile {
     data_dir: PathBuf,
-    /// What was last read or written.
+    /// What was last read or written, without the states.
     content: Content,
+    states: EncodedMap,
     /// The file must be written even if the outputs have not changed.
     is_outdated: bool,
     is_writing: bool,
@@ -51,15 +54,16 @@ pub(super) struct KnownOutputsFile {
 
 impl KnownOutputsFile {
     /// Reads the file, and counts a rewind if the store lacks writes that the file has seen.
-    /// `renamed` maps the old names of outputs to their current names.
+    /// `renamed` maps the old names of outputs to their current names. Also returns its outputs.
     pub(super) async fn open(
         cluster: &Cluster,
         data_dir: &Path,
         renamed: &BTreeMap<String, String>,
-    ) -> KnownOutputsFile {
+    ) -> (KnownOutputsFile, KnownOutputs) {
         let dir = data_dir.to_owned();
         let (mut content, mut rewinds) = unblock(move || (read(&dir), record::rewinds(&dir))).await;
-        content.outputs.states = with_new_names(content.outputs.states, renamed);
+        let states = with_new_names(mem::take(&mut content.outputs.states), renamed);
+        let outputs = KnownOutputs { states, ..content.outputs };
 
         let incarnation = cluster.incarnation();
         let is_same_store = (content.incarnation, content.rewinds) == (incarnation, rewinds);
@@ -70,21 +74,30 @@ impl KnownOutputsFile {
 
         let is_outdated = (content.incarnation, content.rewinds) != (incarnation, rewinds);
         let index = if is_outdated { 0 } else { content.index };
-        KnownOutputsFile {
+        let mut file = KnownOutputsFile {
             data_dir: data_dir.to_owned(),
-            is_outdated: is_outdated && content.outputs != KnownOutputs::default(),
+            is_outdated: is_outdated && outputs != KnownOutputs::default(),
             content: Content { incarnation, rewinds, index, ..content },
+            states: EncodedMap::default(),
             is_writing: false,
             reported: BTreeMap::new(),
-        }
+        };
+        file.states.update(&Changes::complete(outputs.states.clone()), |state| Some(state));
+        (file, outputs)
     }
 
     pub(super) fn rewinds(&self) -> u64 {
         self.content.rewinds
     }
 
-    pub(super) fn outputs(&self) -> &KnownOutputs {
-        &self.content.outputs
+    /// Returns whether the content has changed.
+    fn update(&mut self, changes: &Changes<KnownOutput>) -> bool {
+        let revision = &mut self.content.outputs.revision;
+        let of_others = if changes.is_complete { 0 } else { *revision };
+        let newest = changes.entries.values().map(|it| it.revision).fold(of_others, i64::max);
+
+        let has_new_revision = mem::replace(revision, newest) != newest;
+        self.states.update(changes, |output| output.state.as_ref()) || has_new_revision
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -124,19 +137,18 @@ impl DeviceAgent {
         if known.is_writing {
             return;
         }
-        let Some(outputs) = self.controller.take_known_outputs() else { return };
-        if outputs == known.content.outputs && !known.is_outdated {
+        let Some(changes) = self.controller.take_known_outputs() else { return };
+        if !known.update(&changes) && !known.is_outdated {
             return;
         }
 
-        known.content.outputs = outputs;
         known.content.index = known.content.index.max(self.cluster.applied_index());
         known.is_outdated = false;
         known.is_writing = true;
 
         let file = file(&known.data_dir);
-        let content = known.content.clone();
-        self.spawn(unblock(move || file.store_unsynced(&content)), |agent, _, result| {
+        let json = json_with(&known.content, "states", &known.states.to_json());
+        self.spawn(unblock(move || file.write_unsynced(json)), |agent, _, result| {
             agent.known.is_writing = false;
             if let Err(error) = result {
                 // The member reports a failed disk.

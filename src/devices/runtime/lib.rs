@@ -21,6 +21,7 @@ mod cleanup;
 mod clock;
 mod command_result;
 pub mod dangling;
+mod encoded_map;
 mod ended_tokens;
 mod fail_safe;
 mod gateway;

@@ -243,10 +243,9 @@ impl DeviceAgent {
     fn level_mask(&self) -> LevelMask {
         let mut mask = 0;
         for (name, device) in &self.devices {
-            let is_on = self.controller.level(name).is_some_and(|level| level > Level::OFF);
-            if is_on
-                && let Some(line) = line_number(device)
+            if let Some(line) = line_number(device)
                 && line < LevelMask::BITS
+                && self.controller.level(name).is_some_and(Level::is_on)
             {
                 mask |= 1 << line;
             }

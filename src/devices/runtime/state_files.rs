@@ -18,10 +18,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
+use std::mem;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Once;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use rustix::process::geteuid;
@@ -32,9 +33,10 @@ use solder_base::system::runtime_directory;
 use solder_base::types::Bytes;
 use solder_cluster::board;
 use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
-use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs, SavedState};
+use solder_device_logic::controller::{Changes, LeftOnOutputs, SavedOutputs, SavedState};
 use solder_device_logic::{DeviceName, KeyPart};
 
+use super::encoded_map::{EncodedMap, json_with};
 use super::markers::Marker;
 
 const LIVE_FILE: &str = "devices.live";
@@ -69,10 +71,16 @@ pub(super) struct LiveFile {
 }
 
 impl LiveFile {
-    fn encode(&self) -> String {
-        let json = serde_json::to_string(self).expect("strings and numbers always serialize");
-        with_checksum(&(json + "\n"))
+    fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("strings and numbers always serialize")
     }
+}
+
+/// Whether each marker must exist, by the name of its output.
+#[derive(Default)]
+struct Markers {
+    left_on: BTreeMap<String, bool>,
+    timed: BTreeMap<String, bool>,
 }
 
 /// The state of the outputs, as read from both files at startup.
@@ -100,6 +108,7 @@ pub(super) struct StateFiles {
     member: String,
     /// The server has started with failed storage, so its versions do not continue the store's.
     pub(super) lacks_store: bool,
+    unwritten_markers: Arc<Mutex<Markers>>,
 }
 
 impl StateFiles {
@@ -113,6 +122,7 @@ impl StateFiles {
             boot: boot_id.trim().to_owned(),
             member: member.to_owned(),
             lacks_store: false,
+            unwritten_markers: Arc::default(),
         }
     }
 
@@ -154,24 +164,38 @@ impl StateFiles {
         Some(live)
     }
 
-    /// Runs `write` on another thread.
-    pub(super) async fn save(
-        self,
-        all: SavedOutputs,
+    /// Applies changes to `live`, and returns the work that writes the files. An empty `durable`
+    /// deletes `devices.toml`. Only errors of that file are returned.
+    pub(super) fn save(
+        &self,
+        live: &mut EncodedMap,
+        changes: &Changes<SavedState>,
         durable: Option<SavedOutputs>,
         left_on: LeftOnOutputs,
-    ) -> Result<(), FileError> {
+    ) -> impl Future<Output = Result<(), FileError>> + use<> {
+        live.update(changes, |saved| Some(saved));
+        let outputs: Arc<str> = live.to_json().into();
+        let has_outputs = !live.is_empty();
+        self.queue_markers(changes, left_on);
+
         let files = self.clone();
-        let outputs = all.clone();
-        let write = unblock(move || files.write(outputs, durable, &left_on));
-        self.guard_against_stall(all, STALL_TIMEOUT, write).await
+        let written = outputs.clone();
+        let write = unblock(move || {
+            let empty = LiveFile { lacks_store: files.lacks_store, ..files.empty_live() };
+            files.write_live_json(json_with(&empty, "outputs", &written), has_outputs);
+            files.write_markers();
+            durable.map_or(Ok(()), |outputs| files.write_durable(outputs))
+        });
+
+        let files = self.clone();
+        async move { files.guard_against_stall(&outputs, STALL_TIMEOUT, write).await }
     }
 
     /// While a save has stalled, outputs keep switching, and no later save can record their
     /// deadlines. So `devices.live` shows every output as timed, and a crash switches all off.
     async fn guard_against_stall<T>(
         &self,
-        all: SavedOutputs,
+        outputs_json: &str,
         timeout: Duration,
         write: impl Future<Output = T>,
     ) -> T {
@@ -180,6 +204,7 @@ impl StateFiles {
             return result;
         }
 
+        let all: SavedOutputs = serde_json::from_str(outputs_json).expect("`save` has encoded it");
         let mut in_doubt = all.clone();
         for saved in in_doubt.values_mut() {
             saved.timed = true;
@@ -196,26 +221,13 @@ impl StateFiles {
         let files = self.clone();
         let replace = move || {
             if let Some(live) = files.read_live() {
-                files.write_live(&LiveFile { outputs, ..live }, true);
+                files.write_live(&LiveFile { outputs, ..live });
             }
         };
         unblock(replace).await;
     }
 
-    /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty
-    /// `durable` deletes that file. Only errors of `devices.toml` are returned.
-    pub(super) fn write(
-        &self,
-        all: SavedOutputs,
-        durable: Option<SavedOutputs>,
-        left_on: &LeftOnOutputs,
-    ) -> Result<(), FileError> {
-        let live = LiveFile { outputs: all, lacks_store: self.lacks_store, ..self.empty_live() };
-        self.write_live(&live, !live.outputs.is_empty());
-        self.mark_left_on(left_on);
-        self.mark_timed_outputs(&live.outputs);
-
-        let Some(outputs) = durable else { return Ok(()) };
+    fn write_durable(&self, outputs: SavedOutputs) -> Result<(), FileError> {
         let file = OUTPUTS.file(&self.data_dir);
         if outputs.is_empty() { file.remove() } else { file.store_toml(&DurableFile { outputs }) }
     }
@@ -223,7 +235,7 @@ impl StateFiles {
     /// Records that a server controls the outputs, so that they are not safe if it crashes.
     pub(super) fn mark_running(&self) {
         if let Some(live) = self.read_live() {
-            self.write_live(&LiveFile { is_safe: false, ..live }, true);
+            self.write_live(&LiveFile { is_safe: false, ..live });
         }
     }
 
@@ -235,7 +247,7 @@ impl StateFiles {
 
         // If this fails, so does the next `write`, which logs the error.
         if let Ok(mut file) = file {
-            let _ = file.write_all(self.empty_live().encode().as_bytes());
+            let _ = file.write_all(with_checksum(&(self.empty_live().to_json() + "\n")).as_bytes());
         }
     }
 
@@ -243,7 +255,7 @@ impl StateFiles {
     /// do.
     pub(super) fn mark_stopped(&self, failed: Vec<String>) {
         if let Some(live) = self.read_live() {
-            self.write_live(&LiveFile { is_safe: failed.is_empty(), failed, ..live }, true);
+            self.write_live(&LiveFile { is_safe: failed.is_empty(), failed, ..live });
         }
     }
 
@@ -257,47 +269,66 @@ impl StateFiles {
         }
 
         let live = self.read_live().unwrap_or_else(|| self.empty_live());
-        self.write_live(&LiveFile { is_safe: true, ..live }, true);
+        self.write_live(&LiveFile { is_safe: true, ..live });
     }
 
-    /// Updates the markers (durable empty files) that tell after a power cut which outputs were
-    /// `timed`: a deadline or an automation was going to switch them off.
-    fn mark_timed_outputs(&self, outputs: &SavedOutputs) {
-        for (name, saved) in outputs {
+    /// The markers (durable empty files) tell after a power cut which outputs were `timed`, and
+    /// which programs have not confirmed "off".
+    fn queue_markers(&self, changes: &Changes<SavedState>, left_on: LeftOnOutputs) {
+        let mut markers = self.unwritten_markers();
+        markers.left_on.extend(left_on);
+
+        for (name, saved) in &changes.entries {
             // An output that is off keeps the marker of its last run.
-            if !saved.timed && !saved.level().is_on() {
-                continue;
-            }
-
-            if let Err(error) = Marker::timed(&self.data_dir, name).set(saved.timed) {
-                static LOGGED: Once = Once::new();
-                LOGGED
-                    .call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
+            if saved.timed || saved.level().is_on() {
+                markers.timed.insert(name.clone(), saved.timed);
             }
         }
     }
 
-    /// Updates the markers of the outputs whose programs have not confirmed "off".
-    fn mark_left_on(&self, outputs: &LeftOnOutputs) {
-        for (name, &is_left_on) in outputs {
-            if let Err(error) = Marker::left_on(&self.data_dir, name).set(is_left_on) {
-                static LOGGED: Once = Once::new();
-                LOGGED.call_once(|| log::warn!("cannot record whether {name} may be on: {error}"));
-            }
-        }
+    /// The next save tries again to write a marker that has failed.
+    fn write_markers(&self) {
+        let mut markers = mem::take(&mut *self.unwritten_markers());
+
+        markers.left_on.retain(|name, &mut is_left_on| {
+            let result = Marker::left_on(&self.data_dir, name).set(is_left_on);
+            let Err(error) = result else { return false };
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| log::warn!("cannot record whether {name} may be on: {error}"));
+            true
+        });
+        markers.timed.retain(|name, &mut is_timed| {
+            let Err(error) = Marker::timed(&self.data_dir, name).set(is_timed) else {
+                return false;
+            };
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
+            true
+        });
+
+        // Only one save runs at a time, so none has been queued since.
+        *self.unwritten_markers() = markers;
+    }
+
+    fn unwritten_markers(&self) -> MutexGuard<'_, Markers> {
+        self.unwritten_markers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn empty_live(&self) -> LiveFile {
         LiveFile { boot: self.boot.clone(), member: self.member.clone(), ..LiveFile::default() }
     }
 
+    fn write_live(&self, live: &LiveFile) {
+        self.write_live_json(live.to_json(), true);
+    }
+
     /// Writes `devices.live`. Creates the file only if it `is_needed`.
-    fn write_live(&self, live: &LiveFile, is_needed: bool) {
+    fn write_live_json(&self, json: String, is_needed: bool) {
         if !is_needed && !self.live_path.exists() {
             return;
         }
 
-        let result = CheckedFile::at(self.live_path.clone()).store_unsynced(live);
+        let result = CheckedFile::at(self.live_path.clone()).write_unsynced(json);
         if is_needed && let Err(error) = result {
             static LOGGED: Once = Once::new();
             LOGGED.call_once(|| log::warn!("{error}. After a crash, timed outputs may stay on"));
@@ -355,14 +386,36 @@ mod tests {
         [("lamp".to_owned(), state)].into()
     }
 
+    fn save(files: &StateFiles, all: SavedOutputs, durable: Option<SavedOutputs>) {
+        let changes = Changes::complete(all);
+        let write = files.save(&mut EncodedMap::default(), &changes, durable, LeftOnOutputs::new());
+        async_io::block_on(write).expect("free space");
+    }
+
+    #[test]
+    fn a_marker_that_has_failed_is_written_with_the_change_of_another_output() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let files = StateFiles::new(dir.path(), "a");
+        let obstacle = dir.path().join(board::record::DIR);
+        fs::write(&obstacle, "").expect("free space");
+
+        let pump = SavedState { timed: true, ..SavedState::default() };
+        save(&files, [("pump".to_owned(), pump)].into(), None);
+        assert!(!Marker::timed(dir.path(), "pump").is_set());
+
+        fs::remove_file(obstacle).expect("the file exists");
+        save(&files, lamp(1), None);
+        assert!(Marker::timed(dir.path(), "pump").is_set());
+    }
+
     #[test]
     fn reads_the_newest_valid_state() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let files = StateFiles::new(dir.path(), "a");
         let no_renames = BTreeMap::new();
 
-        files.write(lamp(1000), Some(lamp(3)), &LeftOnOutputs::new()).expect("free space");
-        files.write(lamp(4), None, &LeftOnOutputs::new()).expect("free space");
+        save(&files, lamp(1000), Some(lamp(3)));
+        save(&files, lamp(4), None);
 
         let restored = files.read(&no_renames);
         assert_eq!(restored.newest, lamp(4));
@@ -374,7 +427,7 @@ mod tests {
         let other_member = StateFiles::new(dir.path(), "another member");
         assert_eq!(other_member.read(&no_renames).newest, lamp(3));
 
-        files.write(lamp(4), Some(SavedOutputs::new()), &LeftOnOutputs::new()).expect("free space");
+        save(&files, lamp(4), Some(SavedOutputs::new()));
         assert!(!OUTPUTS.file(dir.path()).path().exists());
     }
 
@@ -382,14 +435,15 @@ mod tests {
     fn every_output_counts_as_timed_while_a_save_has_stalled() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let files = StateFiles::new(dir.path(), "a");
-        files.write(lamp(1), None, &LeftOnOutputs::new()).expect("free space");
+        save(&files, lamp(1), None);
 
+        let outputs = serde_json::to_string(&lamp(1)).unwrap();
         let stall_until_timed = async {
             while !files.read_live().is_some_and(|live| live.outputs["lamp"].timed) {
                 futures_lite::future::yield_now().await;
             }
         };
-        let save = files.guard_against_stall(lamp(1), Duration::ZERO, stall_until_timed);
+        let save = files.guard_against_stall(&outputs, Duration::ZERO, stall_until_timed);
         async_io::block_on(within(Duration::from_secs(30), save)).expect("the lamp is timed");
 
         assert_eq!(files.read_live().expect("an intact file").outputs, lamp(1));

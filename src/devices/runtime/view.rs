@@ -27,7 +27,10 @@ use solder_base::signal::{Signal, returning, within};
 use solder_base::time_slice::TimeSlice;
 use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
 use solder_cluster::member::Cluster;
-use solder_device_logic::{ChangeSet, DEVICES, DeviceRegistry, KeyRow, Report};
+use solder_device_logic::controller::{Changes, Cursor};
+use solder_device_logic::{
+    ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, KeyRow, Report,
+};
 use solder_mvcc::store::RevRecord;
 
 use super::gateway::{CommandLease, TicketIssuer};
@@ -100,7 +103,7 @@ enum CacheUpdate {
     /// The watch has delivered changed keys.
     Keys(Vec<KeyRow>),
     /// The agent, the cluster or the subscribers have changed. These are the agent's reports.
-    Refresh(BTreeMap<String, Report>),
+    Refresh(Changes<Report>),
 }
 
 /// The changes that a subscriber has not consumed yet.
@@ -159,6 +162,18 @@ impl View {
         agent.call(|agent, now| agent.controller.own_registry(now)).await.unwrap_or_default()
     }
 
+    /// Like `read_own`. If a device has exactly this name, the result has only that device and the
+    /// other ends of its wires.
+    pub async fn read_own_around(&self, name: &str) -> DeviceRegistry {
+        let Some(agent) = self.agent() else { return DeviceRegistry::default() };
+        let name = name.to_owned();
+        let around = agent.call(move |agent, now| agent.controller.registry_around(now, &name));
+        match around.await.flatten() {
+            Some(registry) => registry,
+            None => self.read_own().await,
+        }
+    }
+
     /// Reads the devices from this server's own store, which may be out of date.
     pub async fn read_stale(&self) -> Result<DeviceRegistry, Error> {
         let (registry, _) = self.read_stale_with_problems().await?;
@@ -182,7 +197,20 @@ impl View {
         for board in boards {
             rows.extend(self.read_board_keys(board).await?);
         }
-        Ok(self.build_registry(rows, None, self.cluster().is_current()).await)
+        Ok(self.build_registry(rows, None, self.cluster().is_current(), None).await)
+    }
+
+    /// Like `read_boards`, for the board of one device. If that device has a report, the result has
+    /// no other devices.
+    pub async fn read_device(&self, device: &DeviceName) -> Result<DeviceRegistry, Error> {
+        let rows = KeyReader::new(self.cluster()).read_device(device).await?;
+
+        // Otherwise the name may be inexact, and only other devices show if the board is online.
+        let report_key = device.key(&KeyPart::Info);
+        if !rows.iter().any(|row| row.key == report_key) {
+            return self.read_boards([device.board.as_str()]).await;
+        }
+        Ok(self.build_registry(rows, None, self.cluster().is_current(), Some(device)).await)
     }
 
     /// Reads a board's list, and the keys of its devices, from this server's own store.
@@ -221,16 +249,18 @@ impl View {
         let mut reader = KeyReader::new(self.cluster());
         let rows = reader.read_all(|_| true).await?;
         let cached = self.0.registry.borrow().clone();
-        Ok((self.build_registry(rows, cached, is_current).await, reader.problems()))
+        Ok((self.build_registry(rows, cached, is_current, None).await, reader.problems()))
     }
 
     /// Builds a registry from the keys and this board's agent. `cached` is the cached registry,
-    /// which supplies the last seen state of boards that have gone offline.
+    /// which supplies the last seen state of boards that have gone offline. With `only`, the agent
+    /// is asked about no other device.
     async fn build_registry(
         &self,
         rows: Vec<RevRecord>,
         cached: Option<DeviceRegistry>,
         is_current: bool,
+        only: Option<&DeviceName>,
     ) -> DeviceRegistry {
         let mut registry = match cached {
             Some(cached) => cached.reset(),
@@ -247,25 +277,27 @@ impl View {
             self.cluster().refresh_absences().await;
         }
 
-        let reports = self.local_reports().await;
-        self.refresh(&mut registry, reports, is_current);
+        let reports = match (self.agent(), only) {
+            (Some(agent), None) => agent.reports().await,
+            (Some(agent), Some(device)) if registry.is_local(&device.board) => {
+                let report = agent.report(&device.name).await;
+                report.map(|report| (device.name.clone(), report)).into_iter().collect()
+            }
+            _ => BTreeMap::new(),
+        };
+        self.refresh(&mut registry, Changes::complete(reports), is_current);
         registry
     }
 
-    async fn local_reports(&self) -> BTreeMap<String, Report> {
+    async fn changed_reports(&self, cursor: &mut Cursor) -> Changes<Report> {
         match self.agent() {
-            Some(agent) => agent.reports().await,
-            None => BTreeMap::new(),
+            Some(agent) => agent.changed_reports(cursor).await,
+            None => Changes::complete(BTreeMap::new()),
         }
     }
 
     /// Applies everything that does not come from keys.
-    fn refresh(
-        &self,
-        registry: &mut DeviceRegistry,
-        reports: BTreeMap<String, Report>,
-        is_current: bool,
-    ) {
+    fn refresh(&self, registry: &mut DeviceRegistry, reports: Changes<Report>, is_current: bool) {
         let members = self.0.cluster.named_members().into_iter();
         registry.set_local_reports(reports);
         registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
@@ -304,8 +336,9 @@ impl View {
     /// Keeps this board's own devices current in the cache, and marks all others as out of date.
     async fn serve_without_store(&self) {
         let agent_changes = self.subscribe_to_agent().await;
+        let mut cursor = Cursor::default();
         loop {
-            let reports = self.local_reports().await;
+            let reports = self.changed_reports(&mut cursor).await;
             if let Some(registry) = self.0.registry.borrow_mut().as_mut() {
                 let is_current = false;
                 self.refresh(registry, reports, is_current);
@@ -348,6 +381,7 @@ impl View {
         let rows = reader.read_all(|_| true).await?;
         let mut watch = reader.watch()?;
         let mut facts = self.load_cache(rows).await;
+        let mut cursor = Cursor::default();
 
         loop {
             let keys_changed = async { Some(watch.next().await) };
@@ -361,7 +395,7 @@ impl View {
                     let Some(rows) = changes? else { return Ok(()) };
                     CacheUpdate::Keys(rows)
                 }
-                None => CacheUpdate::Refresh(self.local_reports().await),
+                None => CacheUpdate::Refresh(self.changed_reports(&mut cursor).await),
             };
 
             if !self.has_subscribers() {
@@ -387,7 +421,7 @@ impl View {
         let cached = self.0.registry.take();
         // Some of the cached devices may no longer exist.
         let mut changed = cached.as_ref().map(all_changed).unwrap_or_default();
-        let mut registry = self.build_registry(rows, cached, is_current).await;
+        let mut registry = self.build_registry(rows, cached, is_current, None).await;
         let facts = ClusterFacts { is_current, ..ClusterFacts::read(self.cluster()) };
 
         // Everything counts as changed, so discard the registry's own record of changes.
@@ -439,6 +473,7 @@ fn all_changed(registry: &DeviceRegistry) -> ChangeSet {
     ChangeSet {
         devices: registry.devices().map(|(name, _)| name).collect(),
         boards: registry.boards().map(|(name, _)| name.to_owned()).collect(),
+        has_edits: true,
     }
 }
 

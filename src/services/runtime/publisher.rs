@@ -8,15 +8,17 @@
 //! - The hidden [registration](crate::names) has no lease, so that the service can then be shown as
 //!   down.
 //!
-//! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the
-//! time that `due` returns.
+//! The caller passes the desired values to `set` and calls `start`. It then waits for
+//! `finish_pending`, or for the time that `due` returns.
 //!
 //! The publisher remembers what it has `published`, and writes the difference to the desired
 //! values. So to have a key written again, it just forgets the value. It does that after the lease
 //! has expired, and when the periodic verification finds that a client has changed the key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
 use std::hash::{BuildHasher, RandomState};
+use std::mem;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, pending};
@@ -64,6 +66,8 @@ type ValueChanges = Vec<(ServiceKey, Option<Vec<u8>>)>;
 pub(super) struct ServicePublisher {
     cluster: Cluster,
     lease: OwnLease,
+    /// The keys that should be in the store.
+    desired: ServiceValues,
     /// The keys as this board has written them, each with the hash of its value to save memory.
     published: BTreeMap<ServiceKey, Option<u64>>,
     hasher: RandomState,
@@ -72,9 +76,8 @@ pub(super) struct ServicePublisher {
     verified_at: Instant,
     /// The instances whose keys are yet to be verified in this round.
     unverified: Vec<InstanceId>,
-    /// `published` equals the desired values, so `start` need not compare them. Any change to
-    /// either clears this.
-    pub(super) is_synced: bool,
+    /// The keys in which `published` may differ from `desired`.
+    unsynced: BTreeSet<ServiceKey>,
     /// Consecutive attempts to publish that have failed.
     failures: u32,
 }
@@ -95,8 +98,8 @@ enum Completion {
 }
 
 impl ServicePublisher {
-    /// Returns the publisher, and the registrations that an earlier process has left.
-    pub(super) async fn new(cluster: Cluster) -> (ServicePublisher, ServiceValues) {
+    /// At first, the desired keys are the registrations that an earlier process has left.
+    pub(super) async fn new(cluster: Cluster) -> ServicePublisher {
         let registered = read_own_registrations(&cluster).await;
 
         let hasher = RandomState::new();
@@ -105,69 +108,80 @@ impl ServicePublisher {
             .map(|(key, value)| (key.clone(), Some(hasher.hash_one(value))))
             .collect();
 
-        let publisher = ServicePublisher {
+        ServicePublisher {
             lease: cluster.own_lease(),
             cluster,
+            desired: registered,
             published,
             hasher,
             retry_at: Instant::now(),
             writing: None,
             verified_at: Instant::now(),
             unverified: Vec::new(),
-            is_synced: false,
+            unsynced: BTreeSet::new(),
             failures: 0,
+        }
+    }
+
+    /// Sets the desired value of a key. `None` deletes it.
+    pub(super) fn set(&mut self, key: ServiceKey, value: Option<Vec<u8>>) {
+        match value {
+            Some(value) => self.desired.insert(key.clone(), value),
+            None => self.desired.remove(&key),
         };
-        (publisher, registered)
+
+        // Without a quorum, keys that come and go must not accumulate.
+        if self.desired.contains_key(&key) || self.published.contains_key(&key) {
+            self.unsynced.insert(key);
+        } else {
+            self.unsynced.remove(&key);
+        }
+    }
+
+    pub(super) fn desired(&self) -> &ServiceValues {
+        &self.desired
     }
 
     /// Returns whether nothing is published, desired or being written.
-    pub(super) fn is_idle(&self, desired: &ServiceValues) -> bool {
-        desired.is_empty() && self.published.is_empty() && self.writing.is_none()
+    pub(super) fn is_idle(&self) -> bool {
+        self.desired.is_empty() && self.published.is_empty() && self.writing.is_none()
     }
 
     /// Starts any lease operation or write that is due. Only call this while the cluster has a
     /// leader.
-    pub(super) fn start(&mut self, desired: &ServiceValues) {
-        if self.is_idle(desired) {
+    pub(super) fn start(&mut self) {
+        if self.is_idle() {
             return;
         }
 
         // Request the lease, or renew it if that is due.
         self.lease.start();
 
-        let may_write =
-            !self.is_synced && self.writing.is_none() && Instant::now() >= self.retry_at;
+        let may_write = self.writing.is_none() && Instant::now() >= self.retry_at;
         if !may_write {
             return;
         }
         let Some(lease) = self.lease.id() else { return };
 
-        let changes = self.changes(desired);
-        self.is_synced = changes.is_empty();
-        if self.is_synced {
-            return;
+        let unsynced = mem::take(&mut self.unsynced).into_iter();
+        self.unsynced = unsynced.filter(|key| !self.is_synced(key)).collect();
+        if !self.unsynced.is_empty() {
+            let write = write_changes(self.cluster.clone(), self.changes(), lease);
+            self.writing = Some(Box::pin(write));
         }
-
-        self.writing = Some(Box::pin(write_changes(self.cluster.clone(), changes, lease)));
     }
 
     /// Returns the changes for the next transaction, starting with the deletions.
-    fn changes(&self, desired: &ServiceValues) -> ValueChanges {
-        let deletions = self
-            .published
-            .keys()
-            .filter(|key| !desired.contains_key(*key))
-            .map(|key| (key.clone(), None));
-        let puts = desired
-            .iter()
-            .filter(|(key, value)| !self.is_published(key, value))
-            .map(|(key, value)| (key.clone(), Some(value.clone())));
+    fn changes(&self) -> ValueChanges {
+        let unsynced = self.unsynced.iter().map(|key| (key, self.desired.get(key)));
+        let deletions = unsynced.clone().filter(|(_, value)| value.is_none());
+        let puts = unsynced.filter(|(_, value)| value.is_some());
 
         let mut changes = ValueChanges::new();
         let mut bytes = 0;
         for (key, value) in deletions.chain(puts).take(CHANGES_MAX) {
-            bytes += value.as_ref().map_or(0, Vec::len);
-            changes.push((key, value));
+            bytes += value.map_or(0, Vec::len);
+            changes.push((key.clone(), value.cloned()));
             if bytes >= TRANSACTION_BYTES {
                 break;
             }
@@ -175,17 +189,19 @@ impl ServicePublisher {
         changes
     }
 
-    fn is_published(&self, key: &ServiceKey, value: &[u8]) -> bool {
-        self.published.get(key) == Some(&Some(self.hasher.hash_one(value)))
+    fn is_synced(&self, key: &ServiceKey) -> bool {
+        let desired = self.desired.get(key).map(|value| Some(self.hasher.hash_one(value)));
+        self.published.get(key).copied() == desired
     }
 
     /// Returns the next time at which `start` has something to do.
-    pub(super) fn due(&self, desired: &ServiceValues) -> Option<Instant> {
-        if self.is_idle(desired) {
+    pub(super) fn due(&self) -> Option<Instant> {
+        if self.is_idle() {
             return None;
         }
 
-        let wants_to_write = self.lease.id().is_some() && self.writing.is_none() && !self.is_synced;
+        let wants_to_write =
+            self.lease.id().is_some() && self.writing.is_none() && !self.unsynced.is_empty();
         if !wants_to_write {
             return self.lease.due();
         }
@@ -229,7 +245,7 @@ impl ServicePublisher {
             // have no lease.
             LeaseOutcome::New => {
                 self.published.retain(|key, _| matches!(key, ServiceKey::Registration(_)));
-                self.is_synced = false;
+                self.unsynced.extend(self.desired.keys().cloned());
             }
             LeaseOutcome::Renewed => {
                 let is_due = self.verified_at.elapsed() >= scaled_timeout(VERIFY_INTERVAL);
@@ -246,7 +262,7 @@ impl ServicePublisher {
     }
 
     fn on_write_outcome(&mut self, outcome: WriteOutcome) {
-        self.is_synced = false;
+        self.unsynced.extend(outcome.changes.iter().map(|(key, _)| key.clone()));
 
         if let Err(error) = &outcome.result {
             self.record_failure(&error.to_string());
@@ -312,7 +328,7 @@ impl ServicePublisher {
         if *published != UNKNOWN_VALUE && stored_hash != *published {
             log::info!("the key of the service {} was deleted or changed. Writing it again", id.id);
             *published = UNKNOWN_VALUE;
-            self.is_synced = false;
+            self.unsynced.insert(ServiceKey::Instance(id));
         }
     }
 }

@@ -207,6 +207,9 @@ impl FeedSource {
     fn update_limit_inputs(&mut self, changed: &mut ChangeSet) {
         let Some((_, previous)) = &mut self.switching else { return };
         let Some(registry) = self.subscription.registry() else { return };
+        if !changed.has_edits && changed.boards.is_empty() {
+            return;
+        }
 
         let current = LimitInputs::find(&registry);
         for device in previous.0.keys().chain(current.0.keys()) {

@@ -133,6 +133,7 @@ fn finds_every_deliberate_bug() {
         (Bug::ActsWithoutClaim, Invariant::OnePulsePerCommand),
         (Bug::StopLeavesOn, Invariant::SafeAfterStop),
         // No output is switched while a file is being written, so a slow disk delays the "off".
+        (Bug::ReaderStaysAsleep, Invariant::VisitsSuffice),
         (Bug::ControlWaitsForDisk, Invariant::TimedCommandEnds),
         (Bug::SensorNeverExpires, Invariant::StaleSensorIsUnknown),
         (Bug::StateWrittenTwice, Invariant::OneWritePerChange),

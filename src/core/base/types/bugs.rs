@@ -85,6 +85,8 @@ pub enum Bug {
     StopLeavesOn,
     /// device: no output is switched while a file is being written.
     ControlWaitsForDisk,
+    /// device: an output is not visited when a device changes that it reads.
+    ReaderStaysAsleep,
     /// device: a sensor that hangs keeps its last value.
     SensorNeverExpires,
     /// device: every report writes the state key.

@@ -66,12 +66,43 @@ fn line_for(body: &[u8]) -> String {
     format!("{PREFIX}{}-{:08x}\n", hex(&sha256(body)[..HASH_BYTES]), xor_of_positions(body))
 }
 
+/// Works on 64 positions at a time, because some files are written with each change of an output.
 fn xor_of_positions(body: &[u8]) -> usize {
-    let set_bits = (0..body.len() * 8).filter(|bit| body[bit / 8] & (1 << (bit % 8)) != 0);
-    set_bits.fold(0, |xor, bit| xor ^ (bit + 1))
+    let mut high_bits = 0;
+    let mut all_words = 0;
+    let mut carry = 0;
+    for (index, chunk) in body.chunks(8).chain([&[][..]]).enumerate() {
+        let mut bytes = [0; 8];
+        bytes[..chunk.len()].copy_from_slice(chunk);
+        let bits = u64::from_le_bytes(bytes);
+
+        // Positions count from 1, so bit `n` of this word has the position `64 * index + n`.
+        let word = (bits << 1) | carry;
+        carry = bits >> 63;
+        high_bits ^= 64 * index * (word.count_ones() as usize % 2);
+        all_words ^= word;
+    }
+
+    let set_bits = (0..64).filter(|bit| all_words & (1 << bit) != 0);
+    set_bits.fold(high_bits, |xor, bit| xor ^ bit)
 }
 
 pub(crate) fn differs_by_one_bit(left: &[u8], right: &[u8]) -> bool {
     let bits: u32 = left.iter().zip(right).map(|(left, right)| (left ^ right).count_ones()).sum();
     left.len() == right.len() && bits == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_xor_matches_its_definition() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for length in 0..100 {
+            let body: Vec<u8> = (0..length).map(|_| rng.u8(..)).collect();
+            let set_bits = (0..length * 8).filter(|bit| body[bit / 8] & (1 << (bit % 8)) != 0);
+            assert_eq!(xor_of_positions(&body), set_bits.fold(0, |xor, bit| xor ^ (bit + 1)));
+        }
+    }
 }

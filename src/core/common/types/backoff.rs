@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// A pause that doubles with each retry, up to a limit.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
     longest: Duration,

@@ -55,7 +55,7 @@ pub(crate) async fn execute_if_cut_off(
         return Ok(false);
     }
 
-    let state = view(api)?.read_own().await.state(device);
+    let state = view(api)?.read_own_around(&device.name).await.state(device);
     let command = StoredCommand::parse_for(command, state.as_ref()).map_err(bad_request)?.into();
     let request = command_request(api, caller, exchange, device.clone(), command, ANONYMOUS);
     send_command(api, caller, &request).await?;
@@ -80,7 +80,7 @@ async fn make_safe_if_cut_off(api: &Api, view: &View, caller: &Caller, writes: &
             continue;
         }
 
-        let Some(report) = agent.reports().await.remove(&device.name) else { continue };
+        let Some(report) = agent.report(&device.name).await else { continue };
         let safe_level = Level::parse(&report.device.safe).unwrap_or(Level::OFF);
         if !report.device.is_output() || !action.is_safe(safe_level) {
             continue;

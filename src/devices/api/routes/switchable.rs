@@ -125,13 +125,16 @@ fn switched_device(need: &Need) -> Option<DeviceName> {
 /// Decides the usual case from the devices' own boards. This board's outputs need no store, so the
 /// token can switch them off whatever happens to the cluster.
 async fn are_real_outputs(view: &View, devices: &BTreeSet<DeviceName>) -> ApiResult<bool> {
-    let boards: BTreeSet<&str> = devices.iter().map(|device| device.board.as_str()).collect();
-    let registry = if boards.iter().all(|board| *board == view.cluster().name()) {
-        view.read_own().await
-    } else {
-        view.read_boards(boards).await?
-    };
-
     let is_real_output = |state: DeviceState| state.kind == DeviceKind::Output && !state.is_virtual;
-    Ok(devices.iter().all(|device| registry.state(device).is_some_and(is_real_output)))
+    for device in devices {
+        let registry = if device.board == view.cluster().name() {
+            view.read_own_around(&device.name).await
+        } else {
+            view.read_device(device).await?
+        };
+        if !registry.state(device).is_some_and(is_real_output) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -1,16 +1,17 @@
 //! Finds the device that a command is addressed to.
 //!
 //! Reading the devices of a hundred boards costs ten times as much as the command itself. So the
-//! usual command, for an output whose board is named exactly, reads only the keys of that board.
+//! usual command, for an output that is named exactly, reads only the keys of that output.
 //! A command for an output of this board reads no keys, so it works whatever happens to the store.
 //! Virtual numbers are found in the same way as outputs.
 
 use std::collections::BTreeSet;
 
 use solder_base::signal::within;
+use solder_base::types::Error;
 use solder_cluster::member::Cluster;
 use solder_device_logic::{DeviceKind, DeviceName, DeviceRegistry, DeviceState, Overview};
-use solder_device_runtime::{dangling, parse_device_name, resolve_device};
+use solder_device_runtime::{View, dangling, parse_device_name, resolve_device};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, HandlerResult, NOTES_MAX, ReadScope, devices_by_board,
@@ -21,7 +22,7 @@ pub struct CommandTarget {
     pub(super) device: DeviceName,
     /// Has only this device and its board, because a command keeps its target while it waits.
     pub(super) overview: Overview,
-    /// The device's wires that those boards have, as pairs of output and input.
+    /// The device's wires that may lack an end, as pairs of output and input.
     wires: Vec<(DeviceName, DeviceName)>,
 }
 
@@ -39,7 +40,7 @@ impl CommandTarget {
         }
 
         if let Ok(typed) = parse_device_name(name) {
-            let registry = view.read_boards([typed.board.as_str()]).await?;
+            let registry = view.read_device(&typed).await?;
             // A wire is stored with its output, so the wires of an input may be on any board.
             if let Ok(target) = Self::resolve(api, &readable, name, &registry)
                 && target.device.board == typed.board
@@ -67,7 +68,7 @@ impl CommandTarget {
             return Ok(None);
         }
 
-        let registry = view.read_own().await;
+        let registry = view.read_own_around(&typed.name).await;
         match Self::resolve(api, &readable, name, &registry) {
             // The store knows of no further devices on this board.
             Err(error) if registry.is_local(&typed.board) => Err(error),
@@ -92,7 +93,10 @@ impl CommandTarget {
             ..Overview::default()
         };
 
-        let wires = registry.wires().filter(|(output, input)| [output, input].contains(&&device));
+        let wires = registry.wires().filter(|(output, input)| {
+            let ends = [output, input];
+            ends.contains(&&device) && ends.iter().any(|end| registry.state(end).is_none())
+        });
         Ok(CommandTarget { wires: wires.collect(), device, overview })
     }
 
@@ -112,10 +116,8 @@ impl CommandTarget {
             return Ok(Vec::new());
         }
 
-        let ends = self.wires.iter().flat_map(|(output, input)| [output, input]);
-        let boards: BTreeSet<&str> = ends.map(|device| device.board.as_str()).collect();
-        let Some(Ok(registry)) =
-            within(api.member.call_timeouts().details, view(api)?.read_boards(boards)).await
+        let read = self.read_boards_if_dangling(view(api)?);
+        let Some(Ok(Some(registry))) = within(api.member.call_timeouts().details, read).await
         else {
             return Ok(Vec::new());
         };
@@ -124,6 +126,18 @@ impl CommandTarget {
         let mut notes = dangling::wires(wires, &devices_by_board(&registry));
         notes.truncate(NOTES_MAX);
         Ok(notes)
+    }
+
+    /// Reads the boards at the ends of the wires, unless each end exists.
+    async fn read_boards_if_dangling(&self, view: &View) -> Result<Option<DeviceRegistry>, Error> {
+        let ends = || self.wires.iter().flat_map(|(output, input)| [output, input]);
+        for end in ends().filter(|end| **end != self.device || self.state().is_none()) {
+            if view.read_device(end).await?.state(end).is_none() {
+                let boards: BTreeSet<&str> = ends().map(|end| end.board.as_str()).collect();
+                return view.read_boards(boards).await.map(Some);
+            }
+        }
+        Ok(None)
     }
 }
 

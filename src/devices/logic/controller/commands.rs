@@ -4,13 +4,14 @@
 //! input, and a level makes it an output. An output with a limit, `off for` or `off keep` is
 //! *guarded*, and stays an output. If a pigpio client asks to make it an input, it goes off.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::Revision;
 
 use super::Controller;
 use super::common::{Cause, Timing, Urgency};
-use super::device::{DeviceSpec, Dimming, Role};
+use super::device::{DeviceSpec, Dimming, Feature, Role};
 use super::interface::Effect;
 use super::output::{Output, Waiter};
 use crate::{
@@ -158,10 +159,10 @@ impl Controller {
         }
         self.check_allowed(now, name, action)?;
 
-        self.devices.interlocks().retry_others(name);
         if let Some(device) = self.devices.get_mut(name) {
             device.record_command(now);
         }
+        self.devices.interlocks().retry_others(name);
 
         if let Some(output) = self.devices.output_mut(name) {
             if timing == Timing::Live || !action.level().is_on() {
@@ -291,13 +292,13 @@ impl Controller {
 
     /// Lists the outputs that will come on again only because of one access token's commands, each
     /// with the name of that token.
-    pub fn returns_of_tokens(&self) -> Vec<(String, String)> {
-        let mut returns = Vec::new();
-        for (name, device) in self.devices.iter() {
-            if let Some(client) = device.output().and_then(Output::own_return_client)
+    pub fn returns_of_tokens(&self) -> BTreeMap<String, String> {
+        let mut returns = BTreeMap::new();
+        for (name, output) in self.devices.outputs_with(Feature::OwnReturn) {
+            if let Some(client) = output.own_return_client()
                 && let Some(token) = token_of_client(&client)
             {
-                returns.push((name.clone(), token.to_owned()));
+                returns.insert(name.clone(), token.to_owned());
             }
         }
         returns

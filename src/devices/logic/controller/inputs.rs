@@ -15,8 +15,8 @@ use super::interface::Effect;
 use crate::{DeviceName, EffectError, KeyPart, KeyRow, Report};
 
 impl Controller {
-    pub(super) fn open_due_inputs(&mut self, timer: &mut Deadlines) {
-        for (name, device) in self.devices.iter_mut() {
+    pub(super) fn open_due_inputs(&mut self) {
+        for (name, device, timer) in self.devices.visit() {
             if device.take_due_open(timer) {
                 self.effects.push(Effect::OpenInput(name.clone()));
             }
@@ -61,22 +61,22 @@ impl Controller {
     }
 
     /// Counts new gestures, and passes them to the wires of their inputs.
-    pub(super) fn poll_gestures(&mut self, timer: &mut Deadlines) {
+    pub(super) fn poll_gestures(&mut self, now: Duration) {
         let mut recognized = Vec::new();
-        for (name, device) in self.devices.iter_mut() {
+        for (name, device, timer) in self.devices.visit() {
             if device.poll_gestures(timer) {
                 recognized.push(name.clone());
             }
         }
 
         for name in recognized {
-            self.observe_local(timer.now(), &name, Timing::Live);
+            self.observe_local(now, &name, Timing::Live);
         }
     }
 
     /// Publishes and saves counts, at most once per interval.
-    pub(super) fn poll_counters(&mut self, timer: &mut Deadlines) {
-        for device in self.devices.values_mut() {
+    pub(super) fn poll_counters(&mut self) {
+        for (_, device, timer) in self.devices.visit() {
             if device.poll_counter(self.is_stopping, self.keys.consumers(), timer) {
                 self.state_files.mark_dirty(timer.now());
             }
@@ -85,7 +85,7 @@ impl Controller {
 
     pub(super) fn poll_sensors(&mut self, timer: &mut Deadlines) {
         if !self.is_stopping {
-            let sensors = self.devices.start_reads(self.retired.names(), timer);
+            let sensors = self.reads.poll(&mut self.devices, self.retired.names(), timer);
             self.effects.extend(sensors.into_iter().map(Effect::Measure));
         }
     }
@@ -211,8 +211,9 @@ impl Controller {
     /// The result of [`Effect::CheckReports`].
     pub fn reports_checked(&mut self, now: Duration, check: &ReportCheck, result: &CheckResult) {
         self.freshness.reports_checked(now, check, result);
-        self.set_points.reports_checked(check, result);
-        self.update_set_points(Timing::Late);
+        if self.set_points.reports_checked(check, result) {
+            self.update_set_points(Timing::Late);
+        }
     }
 
     pub(super) fn update_set_points(&mut self, timing: Timing) {
@@ -240,11 +241,13 @@ impl Controller {
             return;
         }
 
-        let needed = self.remote_inputs();
-        self.freshness.retain(&needed);
-        self.set_points.retain(&needed);
-        for name in &needed {
-            match self.freshness.poll_input(name, &mut self.readings, timer) {
+        if self.devices.are_all_awake() {
+            let needed = self.remote_inputs();
+            self.freshness.track(timer.now(), &needed);
+            self.set_points.retain(&needed);
+        }
+        for name in &self.freshness.awake_inputs() {
+            match self.freshness.poll_input(timer.now(), name, &mut self.readings) {
                 Some(RemoteUpdate::Expired) => self.observe_remote_unknown(timer.now(), name),
                 Some(RemoteUpdate::Confirmed(row)) => {
                     self.observe_remote(timer.now(), name, &row, Timing::Late);
@@ -257,7 +260,7 @@ impl Controller {
             self.link.request_sync();
         }
         if self.link.is_current() {
-            let checks = self.freshness.due_checks(timer);
+            let checks = self.freshness.due_checks(timer.now());
             self.effects.extend(checks.into_iter().map(Effect::CheckReports));
         }
     }

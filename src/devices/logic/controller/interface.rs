@@ -6,10 +6,11 @@ use std::time::Duration;
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest};
 
 use super::cluster::{ClusterLink, GracePeriods, KeyCache, ReportCheck};
+use super::common::Changes;
 use super::device::DeviceSpec;
 use super::driver::LeftOnOutputs;
 use super::output::{RestartCounts, Restarts};
-use super::saved::{Guards, KnownOutputs, SavedOutputs};
+use super::saved::{Guards, KnownOutputs, SavedOutputs, SavedState};
 use crate::{BoardList, Control, DeviceName, InvalidCommand, Level, LineMode, Outcome};
 
 #[derive(Clone, Debug)]
@@ -85,9 +86,9 @@ pub enum Effect {
     /// Propose a transaction that reports these devices: `written`. If the store is full, it may
     /// use the given reserve.
     Write { request: TxnRequest, devices: Vec<String>, reserve: Option<ReservePurpose> },
-    /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a
-    /// power cut, as `left_on` must: `saved`.
-    Save { all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs },
+    /// Apply `changes` to the state that survives a crash. Then write `durable`, if given, where it
+    /// survives a power cut, as `left_on` must: `saved`.
+    Save { changes: Changes<SavedState>, durable: Option<SavedOutputs>, left_on: LeftOnOutputs },
     /// Replace the guard file, so that it survives a power cut: `guards_saved`.
     SaveGuards(Guards),
     /// Replace the counts of restarts, so that they survive a power cut: `restarts_saved`.

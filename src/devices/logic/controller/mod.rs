@@ -14,11 +14,14 @@
 //! at [`Controller::next_wakeup`]. No effect is waited for: each reports back later, so a slow
 //! disk, program or cluster never delays a deadline.
 //!
+//! A poll visits only the devices that an event has affected, or whose timer is due. `agenda`
+//! decides which those are.
+//!
 //! Each folder has one job and owns its state. It imports only the folders that precede it here:
 //!
 //! | folder | job |
 //! |---|---|
-//! | `common` | deadlines, causes and other terms that all folders share |
+//! | `common` | deadlines, the agenda, causes and other terms that all folders share |
 //! | `saved` | the formats of what survives a restart |
 //! | `conditions` | whether the conditions of a rule or a limit hold |
 //! | `driver` | what is known about an output's hardware |
@@ -36,6 +39,7 @@
 //!
 //! The [crate's documentation](crate#terms) defines the terms.
 
+mod agenda;
 mod cluster;
 mod commands;
 mod common;
@@ -62,18 +66,19 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
+use self::agenda::{BoardFacts, QUIET_PASSES};
 pub use self::cluster::{
     CheckResult, ConfirmedReports, GracePeriods, ReportCheck, is_relevant, remote_inputs_of,
 };
 use self::cluster::{ClusterLink, Freshness, KeyCache, SetPoints};
 use self::common::Deadlines;
-pub use self::common::{ANONYMOUS_CLIENT, STARTUP_CAUSE, is_automatic_cause};
+pub use self::common::{ANONYMOUS_CLIENT, Changes, Cursor, STARTUP_CAUSE, is_automatic_cause};
 pub use self::conditions::WallClock;
 use self::conditions::{Readers, Readings};
 pub use self::device::{
     CounterSpec, DeviceSpec, Dimming, NoValue, NumberSpec, Role, SensorSpec, TopicSpec, TopicValue,
 };
-use self::device::{Device, Devices};
+use self::device::{Device, Devices, ReadQueue};
 pub use self::driver::LeftOnOutputs;
 pub use self::interface::{Config, Effect};
 pub use self::output::{
@@ -83,8 +88,8 @@ pub use self::output::{
 use self::publishing::ReportPublisher;
 use self::reload::RetiredDevices;
 pub use self::reload::{Reconfiguration, Retirement};
-pub use self::rewind::Kept;
 use self::rewind::RewindState;
+pub use self::rewind::{Kept, KnownOutput};
 use self::saved::Stamp;
 pub use self::saved::{
     Guard, Guards, KnownOutputs, KnownState, OffOverride, SavedOutputs, SavedRules, SavedState,
@@ -97,6 +102,9 @@ pub struct Controller {
     config: Config,
     stamp: Stamp,
     devices: Devices,
+    /// What the sleeping devices have last seen.
+    facts: BoardFacts,
+    reads: ReadQueue,
     keys: KeyCache,
     link: ClusterLink,
     readers: Readers,
@@ -135,6 +143,8 @@ impl Controller {
         );
         let mut controller = Controller {
             devices: Devices::default(),
+            facts: BoardFacts::default(),
+            reads: ReadQueue::default(),
             keys: KeyCache::default(),
             link: ClusterLink::new(),
             readers: Readers::default(),
@@ -166,28 +176,50 @@ impl Controller {
     /// Applies all rules and timers, and returns what the caller must do.
     pub fn poll(&mut self, now: Duration) -> Vec<Effect> {
         self.detect_stall(now);
-        let mut timer = Deadlines::new(now);
 
-        self.poll_freshness(&mut timer);
-        self.poll_link(&mut timer);
-        self.open_due_inputs(&mut timer);
-        self.poll_gestures(&mut timer);
-        self.poll_counters(&mut timer);
-        self.expire_topic_values(&mut timer);
-        self.devices.expire_values(self.config.bugs, &mut timer);
+        let mut quiet_passes = 0;
+        let timer = loop {
+            let mut timer = Deadlines::new(now);
+            self.begin_pass(&mut timer);
+            self.run_pass(&mut timer);
+            if !self.effects.is_empty() {
+                break timer;
+            }
+
+            quiet_passes = if self.devices.has_latecomer() { 0 } else { quiet_passes + 1 };
+            if quiet_passes == QUIET_PASSES {
+                self.devices.sleep();
+                self.freshness.sleep();
+                break timer;
+            }
+        };
+
+        let wakeups =
+            [timer.next_wakeup(), self.devices.next_wakeup(), self.freshness.next_wakeup()];
+        self.wakeup = wakeups.into_iter().flatten().min();
+        mem::take(&mut self.effects)
+    }
+
+    /// Visits the devices that are awake. `timer` is for the deadlines of the whole board.
+    fn run_pass(&mut self, timer: &mut Deadlines) {
+        let now = timer.now();
+        self.poll_freshness(timer);
+        self.poll_link(timer);
+        self.open_due_inputs();
+        self.poll_gestures(now);
+        self.poll_counters();
+        self.expire_topic_values(now);
+        self.devices.expire_values(self.config.bugs);
 
         // Most drivers respond immediately. Their results belong in the same report as the change
         // that caused them.
         if self.effects.is_empty() {
-            self.poll_outputs(&mut timer);
+            self.poll_outputs(timer);
         }
         if self.effects.is_empty() {
-            self.poll_sensors(&mut timer);
-            self.save_and_publish(&mut timer);
+            self.poll_sensors(timer);
+            self.save_and_publish(timer);
         }
-
-        self.wakeup = timer.next_wakeup();
-        mem::take(&mut self.effects)
     }
 
     pub fn next_wakeup(&self) -> Option<Duration> {

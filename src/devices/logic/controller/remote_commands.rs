@@ -333,9 +333,10 @@ impl Controller {
     /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the
     /// error, within limits.
     fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
-        let missing = self.devices.values().filter(|device| !device.exists()).count();
-        let is_within_limits = missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX;
-        if !self.devices.contains(name) && is_within_limits {
+        if !self.devices.contains(name)
+            && name.len() <= MISSING_NAME_BYTES_MAX
+            && self.devices.values().filter(|device| !device.exists()).count() < MISSING_MAX
+        {
             self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
         }
         self.devices.get_mut(name)

@@ -9,12 +9,12 @@ use solder_base::types::{Bytes, Error, LeaseId};
 
 use super::Controller;
 use super::cluster::ConfirmedReports;
-use super::common::{Deadlines, Urgency};
+use super::common::{Changes, Cursor, Deadlines, Urgency};
 use super::interface::BoardView;
 use super::output::Waiter;
 use super::publishing::board_list;
 use super::storage::unsaved_reply;
-use crate::{DeviceRegistry, EffectError, KeyPart, KeyRow, Report};
+use crate::{BoardList, DeviceRegistry, EffectError, KeyPart, KeyRow, Report};
 
 impl Controller {
     /// The second half of a poll, once all levels are decided.
@@ -22,8 +22,8 @@ impl Controller {
         if self.link.has_synced() {
             self.guards.prune(&self.devices, &self.keys);
         }
-        self.state_files.poll_left_on(&mut self.devices, timer);
-        self.collect_results(timer);
+        self.state_files.poll_left_on(&mut self.devices);
+        self.collect_results(timer.now());
 
         let Controller {
             config, keys, link, devices, state_files, guards, publisher, effects, ..
@@ -32,7 +32,7 @@ impl Controller {
         effects.extend(self.replies.poll(devices, state_files, board, timer));
         self.retired.poll(devices, state_files, guards, timer);
 
-        effects.extend(guards.poll(timer));
+        effects.extend(guards.poll(devices, timer));
         let save = state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer));
         self.rewind.may_have_changed |= save.is_some();
         effects.extend(save);
@@ -42,9 +42,8 @@ impl Controller {
 
     /// Takes the results of all outputs. A local command that has not succeeded gets its response
     /// immediately.
-    fn collect_results(&mut self, timer: &mut Deadlines) {
-        let now = timer.now();
-        for (name, device) in self.devices.iter_mut() {
+    fn collect_results(&mut self, now: Duration) {
+        for (name, device, timer) in self.devices.visit() {
             device.update_output_status(now);
             device.update_control(self.readings.clock(), self.guards.durable_limit(name));
             self.state_files.update(now, device, self.link.has_synced());
@@ -82,6 +81,13 @@ impl Controller {
     /// [`Effect::Save`](super::Effect::Save) has finished. An error refers to the durable file.
     pub fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
         self.state_files.saved(now, result);
+
+        // See `must_stay` in `StateFiles`.
+        if !self.link.has_synced() {
+            for name in self.state_files.durable_names() {
+                self.devices.wake(name);
+            }
+        }
     }
 
     /// While the disk is hung, replies do not wait for this board's files.
@@ -91,7 +97,7 @@ impl Controller {
 
     /// The result of [`Effect::SaveGuards`](super::Effect::SaveGuards).
     pub fn guards_saved(&mut self, now: Duration, result: Result<(), EffectError>) {
-        self.guards.saved(now, result);
+        self.guards.saved(now, result, &mut self.devices);
     }
 
     /// The result of [`Effect::SaveRestarts`](super::Effect::SaveRestarts).
@@ -142,11 +148,16 @@ impl Controller {
 
     /// The current state of all devices, whether the cluster has it or not.
     pub fn reports(&self, now: Duration) -> BTreeMap<String, Report> {
-        let clock = self.publisher.clock();
-        self.devices
-            .iter()
-            .map(|(name, device)| (name.clone(), device.report(now, clock)))
-            .collect()
+        self.changed_reports(now, &mut Cursor::default()).entries
+    }
+
+    pub fn report(&self, now: Duration, name: &str) -> Option<Report> {
+        Some(self.devices.get(name)?.report(now, self.publisher.clock()))
+    }
+
+    /// Those of `reports` that may have changed since the last call with this cursor.
+    pub fn changed_reports(&self, now: Duration, cursor: &mut Cursor) -> Changes<Report> {
+        self.devices.changes(cursor, |device| Some(device.report(now, self.publisher.clock())))
     }
 
     /// Tells whether `reports` has changed since the last call.
@@ -183,8 +194,33 @@ impl Controller {
         for row in self.keys.iter().flat_map(|(_, keys)| keys.rows().values()) {
             registry.apply(row);
         }
-        registry.set_local_reports(self.reports(now));
+        registry.set_local_reports(Changes::complete(self.reports(now)));
         registry
+    }
+
+    /// Like `own_registry`, with only one device and the other ends of its wires. `None`: no
+    /// device has exactly this name.
+    pub fn registry_around(&self, now: Duration, name: &str) -> Option<DeviceRegistry> {
+        let board = &self.config.board;
+        let device = self.devices.get(name).filter(|device| device.exists())?;
+
+        let inputs = self.keys.device(name).rows().keys().filter_map(KeyPart::input);
+        let ends = inputs.chain(self.keys.consumers().wired_outputs(device.name()));
+        let own_ends = ends.filter(|end| end.board == *board).map(|end| end.name.as_str());
+
+        let mut registry = DeviceRegistry::new(Some(board));
+        let list = BoardList { devices: Some(BTreeMap::new()), ..self.config.list.clone() };
+        registry.apply_list(board, Some(list));
+
+        let mut reports = BTreeMap::new();
+        for name in own_ends.chain([name]) {
+            for row in self.keys.device(name).rows().values() {
+                registry.apply(row);
+            }
+            reports.extend(self.report(now, name).map(|report| (name.to_owned(), report)));
+        }
+        registry.set_local_reports(Changes::complete(reports));
+        Some(registry)
     }
 
     /// The bytes that reports have written to the WAL since the start.

@@ -8,7 +8,7 @@
 //!
 //! | the output | it starts |
 //! |---|---|
-//! | was off, according to the board's [`KnownOutputs`] | off, as after an ordinary restart |
+//! | was off, according to the board's [`KnownOutputs`](super::KnownOutputs) | off, as after an ordinary restart |
 //! | has safety settings | at its safe level |
 //! | any other | at the level in the keys |
 //!
@@ -29,8 +29,9 @@ use std::mem;
 
 use super::Controller;
 use super::cluster::DeviceKeys;
+use super::common::{Changes, Cursor};
 use super::device::Device;
-use super::saved::{KnownOutputs, KnownState, SavedState};
+use super::saved::{KnownState, SavedState};
 use crate::{Action, KeyPart, Level};
 
 /// What the board has kept of one device, although the store lacked it.
@@ -41,12 +42,19 @@ pub struct Kept {
     pub limit: Option<String>,
 }
 
+/// One device's part of [`KnownOutputs`](super::KnownOutputs).
+pub struct KnownOutput {
+    pub state: Option<KnownState>,
+    pub revision: i64,
+}
+
 #[derive(Default)]
 pub(super) struct RewindState {
     /// By device name.
     kept: BTreeMap<String, Kept>,
     /// The outputs may have changed since `take_known_outputs`.
     pub(super) may_have_changed: bool,
+    cursor: Cursor,
 }
 
 impl Controller {
@@ -170,23 +178,30 @@ impl Controller {
         &self.rewind.kept
     }
 
-    /// Returns what the next start should get in `Config::known`, if that may have changed.
-    pub fn take_known_outputs(&mut self) -> Option<KnownOutputs> {
+    /// Returns the changes to what the next start should get in `Config::known`, if there may be
+    /// any.
+    pub fn take_known_outputs(&mut self) -> Option<Changes<KnownOutput>> {
         if !mem::take(&mut self.rewind.may_have_changed) {
             return None;
         }
 
-        let mut known = KnownOutputs::default();
-        for (name, device) in self.devices.iter() {
-            if device.output().is_none() && !device.is_set_point() {
-                continue;
-            }
+        let mut cursor = self.rewind.cursor;
+        let changes = self.devices.changes(&mut cursor, |device| self.known_output(device));
+        self.rewind.cursor = cursor;
+        Some(changes)
+    }
 
-            let rows = self.keys.device(name).rows().iter().filter(|(part, _)| is_recorded(part));
-            known.revision = rows.map(|(_, row)| row.rev.main.0).fold(known.revision, i64::max);
-            known.states.extend(self.known_state(device).map(|state| (name.clone(), state)));
+    fn known_output(&self, device: &Device) -> Option<KnownOutput> {
+        if device.output().is_none() && !device.is_set_point() {
+            return None;
         }
-        Some(known)
+
+        let rows = self.keys.device(&device.name().name).rows().iter();
+        let revisions = rows.filter(|(part, _)| is_recorded(part)).map(|(_, row)| row.rev.main.0);
+        Some(KnownOutput {
+            state: self.known_state(device),
+            revision: revisions.max().unwrap_or(0),
+        })
     }
 
     fn known_state(&self, device: &Device) -> Option<KnownState> {

@@ -1,7 +1,6 @@
 //! Runs the outputs: passes readings to their rules and limits, starts their drivers, and shuts
 //! them down. `bugs` enables deliberate faults for tests.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::Bug;
@@ -9,6 +8,7 @@ use solder_base::types::Bug;
 use super::Controller;
 use super::common::{Deadlines, Timing};
 use super::conditions::WallClock;
+use super::device::Feature;
 use super::interface::Effect;
 use super::output::{MissedRule, Output};
 use crate::{DeviceName, EffectError};
@@ -17,32 +17,51 @@ impl Controller {
     /// Decides which outputs to drive, in three passes: apply each output's timers and automations,
     /// resolve the interlocks, and emit a `Drive` effect for each output that needs one.
     pub(super) fn poll_outputs(&mut self, timer: &mut Deadlines) {
-        if self.config.bugs.has(Bug::ControlWaitsForDisk) && self.state_files.is_busy() {
-            return;
+        if self.config.bugs.has(Bug::ControlWaitsForDisk) {
+            self.devices.wake_all();
+            if self.state_files.is_busy() {
+                return;
+            }
         }
 
         if self.keys.take_consumers_changed() {
             self.devices.find_switch_cycles(self.keys.consumers());
         }
-        self.apply_rules(timer);
+        self.apply_rules();
 
         // Each round carries a change of trust one step along a chain of virtual switches.
         for _ in 0..self.devices.len() {
             if !self.update_virtual_switches(timer.now()) {
                 break;
             }
-            self.apply_rules(timer);
+            self.apply_rules();
         }
 
-        self.effects.extend(self.restart_record.poll(&mut self.devices, self.is_stopping, timer));
-        let cleared = self.devices.interlocks().resolve(timer);
-        self.start_drivers(timer, &cleared);
+        self.effects.extend(self.restart_record.poll(&mut self.devices, self.is_stopping));
+        let cleared = self.resolve_interlocks(timer.now());
+        self.start_drivers(&cleared);
     }
 
-    fn apply_rules(&mut self, timer: &mut Deadlines) {
-        self.read_inputs();
+    /// Returns the interlocked outputs that may be on.
+    fn resolve_interlocks(&mut self, now: Duration) -> Vec<String> {
+        let mut shared_timer = Deadlines::new(now);
+        let cleared = self.devices.interlocks().resolve(&mut shared_timer);
 
-        for device in self.devices.values_mut() {
+        if let Some(at) = shared_timer.next_wakeup() {
+            for (_, device, timer) in self.devices.visit() {
+                if device.interlock_group().is_some() {
+                    timer.wake_at(at);
+                }
+            }
+        }
+        cleared
+    }
+
+    fn apply_rules(&mut self) {
+        self.read_inputs();
+        self.wake_readers();
+
+        for (_, device, timer) in self.devices.visit() {
             device.poll_output(&self.readings, &self.link, timer);
             self.is_changed |= device.output_mut().is_some_and(Output::take_windows_changed);
         }
@@ -53,10 +72,17 @@ impl Controller {
     /// Brings the readings of this board's own devices up to date, and forgets those that no
     /// output needs.
     fn read_inputs(&mut self) {
-        self.readings
-            .read_local(&self.config.board, self.readers.inputs(), |name| self.devices.value(name));
+        let Controller { config, devices, readers, readings, .. } = self;
+        let value_of = |name: &str| devices.value(name);
 
-        self.readings.forget_unused(&self.readers);
+        if devices.are_all_awake() {
+            // This includes the inputs that do not exist.
+            readings.read_local(&config.board, readers.inputs(), value_of);
+            readings.forget_unused(readers);
+        } else {
+            let awake = devices.awake().map(|(_, device)| device.name());
+            readings.read_local(&config.board, awake.filter(|it| readers.is_read(it)), value_of);
+        }
     }
 
     /// Like `read_inputs`, for only the devices in the limit of this output.
@@ -90,8 +116,8 @@ impl Controller {
     }
 
     /// `cleared` names the outputs that their interlock allows to be on.
-    fn start_drivers(&mut self, timer: &mut Deadlines, cleared: &[String]) {
-        for (name, device) in self.devices.iter_mut() {
+    fn start_drivers(&mut self, cleared: &[String]) {
+        for (name, device, timer) in self.devices.visit() {
             // A free line (a device that the config does not name) is not opened while the board is
             // still claiming its first command in the cluster, so that it starts with the right
             // level.
@@ -146,29 +172,30 @@ impl Controller {
 
     /// Tells whether an output's failsafe depends on noticing an outage promptly.
     pub fn has_timed_failsafe(&self) -> bool {
-        self.devices
-            .outputs()
-            .any(|output| output.settings().failsafe.is_some_and(|it| it.after.is_some()))
+        self.devices.outputs_with(Feature::TimedFailsafe).next().is_some()
     }
 
     /// Tells whether the time of day is of use: for a window, or to show when something ends.
     pub fn has_schedules(&self) -> bool {
-        self.devices.outputs().any(Output::uses_clock)
+        self.devices.outputs_with(Feature::UsesClock).next().is_some()
     }
 
     /// Tells whether a rule or a limit needs a trusted clock in order to work.
     pub fn has_windows(&self) -> bool {
-        self.devices.outputs().any(Output::has_window)
+        self.devices.outputs_with(Feature::Window).next().is_some()
     }
 
-    /// For each output, the rules that do not ask for it although they are due, or were.
-    pub fn missed_rules(&self) -> BTreeMap<String, Vec<MissedRule>> {
-        let outputs = self.devices.iter().filter_map(|(name, it)| Some((name, it.output()?)));
-        outputs.map(|(name, output)| (name.clone(), output.missed_rules())).collect()
+    /// The rules that do not ask for this output although they are due, or were.
+    pub fn missed_rules(&self, name: &str) -> Vec<MissedRule> {
+        self.devices.output(name).map(Output::missed_rules).unwrap_or_default()
     }
 
     /// Call this before each `poll`, so that a jump of the clock is noticed.
     pub fn set_wall_clock(&mut self, clock: WallClock) {
-        self.readings.set_clock(clock);
+        if self.readings.set_clock(clock) {
+            // Until the first sync, any output may turn out to have a window.
+            let has_synced = self.link.has_synced();
+            self.devices.wake_if(|it| !has_synced || it.output().is_some_and(Output::uses_clock));
+        }
     }
 }

@@ -17,7 +17,7 @@ use solder_base::types::Revision;
 
 use super::cluster::{CacheScope, KeyCache, reads_devices};
 use super::common::{Deadlines, MAX_EVENT_AGE, Timing};
-use super::device::DeviceSpec;
+use super::device::{Device, DeviceSpec};
 use super::interface::{BoardView, Effect};
 use super::output::Output;
 use super::{Controller, rewind};
@@ -174,6 +174,10 @@ impl Controller {
         }
 
         let name = &device.name;
+        if !self.devices.contains(name) {
+            // The key may be an orphaned report, or decide whether a guard is still needed.
+            self.devices.wake_all();
+        }
         self.rewind.may_have_changed |= rewind::is_recorded(&part);
         match part {
             KeyPart::Set => self.handle_set_key(now, name, Timing::Live),
@@ -251,24 +255,30 @@ impl Controller {
 
     /// Requests the keys when they are needed and the board is current.
     pub(super) fn poll_link(&mut self, timer: &mut Deadlines) {
+        let now = timer.now();
         if self.link.is_outage_long(timer) {
             self.watch_lost();
-
-            // Rules stop waiting for a first value.
-            for output in self.devices.outputs_mut() {
-                output.resume_alarms(None);
-            }
-            self.set_points.stop_waiting_for_cluster();
-            self.update_set_points(Timing::Late);
-            for input in self.remote_inputs() {
-                if self.readings.reading(&input).is_none() {
-                    self.observe_remote_unknown(timer.now(), &input);
-                }
+            if self.devices.are_all_awake() {
+                self.stop_waiting_for_first_values(now);
             }
         }
 
-        if self.link.start_sync(self.freshness.awaits_checks(timer.now()), timer) {
+        if self.link.start_sync(|| self.freshness.awaits_checks(now), timer) {
             self.effects.push(Effect::Sync);
+        }
+    }
+
+    /// Lets the rules run without the cluster.
+    fn stop_waiting_for_first_values(&mut self, now: Duration) {
+        for output in self.devices.values_mut().filter_map(Device::output_mut) {
+            output.resume_alarms(None);
+        }
+        self.set_points.stop_waiting_for_cluster();
+        self.update_set_points(Timing::Late);
+        for input in self.remote_inputs() {
+            if self.readings.reading(&input).is_none() {
+                self.observe_remote_unknown(now, &input);
+            }
         }
     }
 
@@ -296,6 +306,7 @@ impl Controller {
         }
 
         self.keys.mark_consumers_changed();
+        self.devices.wake_all();
         if !self.link.has_synced() {
             self.update_hold(name);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Controller;
-use super::common::{Deadlines, Timing};
+use super::common::Timing;
 use super::device::{NoValue, TopicValue};
 use crate::InvalidCommand;
 
@@ -23,16 +23,16 @@ impl Controller {
         }
     }
 
-    pub(super) fn expire_topic_values(&mut self, timer: &mut Deadlines) {
+    pub(super) fn expire_topic_values(&mut self, now: Duration) {
         let mut expired = Vec::new();
-        for (name, device) in self.devices.iter_mut() {
+        for (name, device, timer) in self.devices.visit() {
             if device.expire_topic_value(timer) {
                 expired.push(name.clone());
             }
         }
 
         for name in expired {
-            self.observe_local(timer.now(), &name, Timing::Late);
+            self.observe_local(now, &name, Timing::Late);
         }
     }
 

@@ -22,7 +22,7 @@ use solder_base::types::{AlarmKind, LeaseId, Revision};
 use self::board::BoardEntry;
 use self::device::DeviceEntry;
 pub use self::problems::{BrokenAutomation, ControlProblem};
-use super::controller::SavedState;
+use super::controller::{Changes, SavedState};
 use super::cycles::Cycles;
 use super::{BoardList, DeviceName, KeyPart, KeyRow, Report};
 
@@ -54,12 +54,15 @@ pub struct ChangeSet {
     pub devices: BTreeSet<DeviceName>,
     /// Boards whose list of lines and devices has changed.
     pub boards: BTreeSet<String>,
+    /// An automation or a limit has changed, or this board has gained or lost a device.
+    pub has_edits: bool,
 }
 
 impl ChangeSet {
     pub fn merge(&mut self, later: ChangeSet) {
         self.devices.extend(later.devices);
         self.boards.extend(later.boards);
+        self.has_edits |= later.has_edits;
     }
 
     pub fn is_empty(&self) -> bool {
@@ -161,6 +164,7 @@ impl DeviceRegistry {
             return;
         }
 
+        self.changed.has_edits |= part.is_automation() || part == KeyPart::Limit;
         if part.input().is_some() {
             self.wire_cycles.take();
         }
@@ -180,26 +184,34 @@ impl DeviceRegistry {
         self.prune_board(&device.board);
     }
 
-    /// Replaces the reports of all devices of this server's board.
-    pub fn set_local_reports(&mut self, mut reports: BTreeMap<String, Report>) {
+    /// Updates the reports of the devices of this server's board.
+    pub fn set_local_reports(&mut self, reports: Changes<Report>) {
         let Some(board_name) = &self.local_board else { return };
         let board = self.boards.entry(board_name.clone()).or_default();
-        for (name, report) in &mut reports {
-            // Otherwise every device would count as changed whenever one of them changes.
-            report.time.clear();
-            board.devices.entry(name.clone()).or_default();
+
+        let mut removed = Vec::new();
+        if reports.is_complete {
+            let names = board.devices.keys().filter(|name| !reports.entries.contains_key(*name));
+            removed.extend(names.map(|name| (name.clone(), None)));
         }
 
-        for (name, device) in &mut board.devices {
-            let report = reports.get(name);
-            if device.report.as_ref() != report {
-                device.set_report(report.cloned());
-                self.changed.devices.insert(DeviceName::new(board_name, name));
+        // With its time, a report would count as changed whenever it is read.
+        let current = reports.entries.into_iter();
+        let current = current.map(|(name, it)| (name, Some(Report { time: String::new(), ..it })));
+
+        for (name, report) in current.chain(removed) {
+            let device = board.devices.entry(name.clone()).or_default();
+            if device.report != report {
+                self.changed.has_edits |= device.report.is_none() || report.is_none();
+                device.set_report(report);
+                self.changed.devices.insert(DeviceName::new(board_name, &name));
+            }
+
+            // This board is never offline, so it needs no last seen states.
+            if !device.has_keys() {
+                board.devices.remove(&name);
             }
         }
-
-        // This board is never offline, so it needs no last seen states.
-        board.devices.retain(|_, device| device.has_keys());
     }
 
     pub fn set_cut_off(&mut self, is_cut_off: bool) {

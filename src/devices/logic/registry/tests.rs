@@ -1,6 +1,7 @@
 //! How keys turn into device states, and when the registry drops its entries.
 
 use super::*;
+use crate::controller::Changes;
 use crate::{DeviceKind, ListedDevice, ListedLine};
 
 fn lamp() -> DeviceName {
@@ -159,7 +160,7 @@ fn a_server_that_is_cut_off_knows_only_its_own_board() {
     let bell = DeviceName::new("hall", "bell");
     registry.apply_key(&bell, Revision(5), KeyPart::Info, Some(&report("on", 0)));
     let own = Report::parse(&report("off", 0)).expect("a report");
-    registry.set_local_reports([("bell".to_owned(), own)].into());
+    registry.set_local_reports(Changes::complete([("bell".to_owned(), own)].into()));
 
     assert_eq!(
         [summary(&registry, &lamp()), summary(&registry, &bell)],
@@ -175,7 +176,7 @@ fn a_server_that_is_cut_off_knows_only_its_own_board() {
     assert!(registry.take_changed().devices.contains(&lamp()));
     assert!(!registry.is_online("kitchen") && registry.is_online("hall"));
 
-    registry.set_local_reports(BTreeMap::new());
+    registry.set_local_reports(Changes::complete(BTreeMap::new()));
     assert_eq!(summary(&registry, &bell), "none");
 }
 

@@ -101,14 +101,14 @@ impl Gateway<'_> {
 
     /// Checks that a command for another board could be sent now, without sending it.
     pub async fn check(&self, request: &CommandRequest) -> Result<(), CommandError> {
-        let registry = self.read_board(&request.device.board).await?;
+        let registry = self.read_current(&request.device).await?;
         self.admit(&registry, request)
     }
 
     /// Withdraws a command that waits for its board. Returns false if there is none.
     pub async fn cancel(&self, device: &DeviceName) -> Result<bool, CommandError> {
         self.cluster().read_barrier().await?;
-        let registry = self.view.read_boards([device.board.as_str()]).await?;
+        let registry = self.view.read_device(device).await?;
         if registry.waiting_command(device).is_none() {
             return Ok(false);
         }
@@ -132,7 +132,7 @@ impl Gateway<'_> {
     /// much later. A level or a set point may wait for its board, but a pulse, a toggle or a
     /// reading may not. `text` is the value that the client has written.
     pub async fn cancel_if_time_critical(&self, device: &DeviceName, text: &str) {
-        let read = within(STALLED_READ_TIMEOUT, self.view.read_boards([device.board.as_str()]));
+        let read = within(STALLED_READ_TIMEOUT, self.view.read_device(device));
         let registry = read.await.and_then(Result::ok).unwrap_or_default();
 
         let is_event = StoredCommand::parse(text).is_ok_and(|command| {
@@ -152,7 +152,7 @@ impl Gateway<'_> {
         command: StoredCommand,
     ) -> Option<ReservePurpose> {
         let StoredCommand::Action(_) = command else { return None };
-        let registry = self.read_board(&device.board).await.ok()?;
+        let registry = self.read_current(device).await.ok()?;
         let (_, purpose) = admission::safe_action(&registry, device, command.into())?;
         Some(purpose)
     }
@@ -161,15 +161,15 @@ impl Gateway<'_> {
         self.view.cluster()
     }
 
-    /// Reads the keys of a board linearizably.
-    async fn read_board(&self, board: &str) -> Result<DeviceRegistry, Error> {
+    /// Reads the keys of a device linearizably.
+    async fn read_current(&self, device: &DeviceName) -> Result<DeviceRegistry, Error> {
         // Otherwise the client would wait for a quorum that this server has already lost.
         if !self.cluster().is_current() {
             return Err(Error::NoLeader);
         }
 
         self.cluster().read_barrier().await?;
-        self.view.read_boards([board]).await
+        self.view.read_device(device).await
     }
 
     fn admit(
@@ -193,7 +193,7 @@ impl Gateway<'_> {
     async fn send_in_turn(&self, request: &CommandRequest) -> CommandResult {
         let mut backoff = TOGGLE_RETRY;
         loop {
-            let registry = self.read_board(&request.device.board).await?;
+            let registry = self.read_current(&request.device).await?;
             let mut result = self.send_within_quota(&registry, request).await;
             if matches!(result, Err(CommandError::Cluster(Error::NoSpace))) {
                 result = self.send_from_reserve(&registry, request).await;

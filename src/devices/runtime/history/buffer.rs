@@ -10,7 +10,7 @@ use std::mem;
 use std::time::Duration;
 
 use solder_device_logic::Report;
-use solder_device_logic::controller::MissedRule;
+use solder_device_logic::controller::{Changes, MissedRule};
 
 use super::changes::{EntryLimits, REPETITION_WINDOW_S};
 use super::observer::{DeviceObserver, Phase};
@@ -72,30 +72,33 @@ pub(super) struct HistoryBuffer {
 }
 
 impl HistoryBuffer {
-    /// Takes the current reports of all devices. A sensor updates its summary, and any other device
+    /// Takes the reports that may have changed. A sensor updates its summary, and any other device
     /// gets an entry if it has changed. Reports that only carry an error about an unknown device
-    /// name are skipped. Devices without a report are forgotten.
+    /// name are skipped. Removed devices are forgotten.
     pub(super) fn record(
         &mut self,
         now: Duration,
-        reports: &BTreeMap<String, Report>,
+        reports: &Changes<Report>,
         missed: &MissedRules,
         phase: Phase,
     ) {
         let is_starting = !mem::replace(&mut self.has_recorded, true);
-        let previous_samples = mem::take(&mut self.sensors);
-        let mut observers = mem::take(&mut self.observers);
         let controller_start_ms = now.as_millis() as i64 - missed.uptime.as_millis() as i64;
 
-        for (name, report) in reports.iter().filter(|(_, report)| report.device.exists()) {
-            let is_set_point = report.device.number.is_some_and(|range| range.is_set_point());
-            if report.device.is_sensor() && !is_set_point {
-                self.record_value(name, report, previous_samples.get(name));
+        for (name, report) in &reports.entries {
+            let previous_sample = self.sensors.remove(name);
+            let observer = self.observers.remove(name);
+            if !report.device.exists() {
                 continue;
             }
 
-            let mut observer =
-                observers.remove(name).unwrap_or_else(|| DeviceObserver::new(is_starting));
+            let is_set_point = report.device.number.is_some_and(|range| range.is_set_point());
+            if report.device.is_sensor() && !is_set_point {
+                self.record_value(name, report, previous_sample);
+                continue;
+            }
+
+            let mut observer = observer.unwrap_or_else(|| DeviceObserver::new(is_starting));
             let missed_rules = missed.rules.get(name).map_or(&[][..], Vec::as_slice);
             for (at_ms, hold) in observer.take_outage(missed_rules) {
                 self.add_change(controller_start_ms + at_ms, name, hold);
@@ -106,12 +109,20 @@ impl HistoryBuffer {
             self.observers.insert(name.clone(), observer);
         }
 
+        if reports.is_complete {
+            self.keep_only(&reports.entries);
+        }
+    }
+
+    fn keep_only(&mut self, reports: &BTreeMap<String, Report>) {
+        self.sensors.retain(|name, _| reports.contains_key(name));
+        self.observers.retain(|name, _| reports.contains_key(name));
         if self.entries.len() > DEVICES_MAX {
             self.entries.retain(|name, _| reports.contains_key(name));
         }
     }
 
-    fn record_value(&mut self, name: &str, report: &Report, previous: Option<&Sample>) {
+    fn record_value(&mut self, name: &str, report: &Report, previous: Option<Sample>) {
         let Ok(value) = report.state.parse::<f64>() else { return };
         if !value.is_finite() {
             return;
@@ -231,7 +242,12 @@ mod tests {
     }
 
     fn record(buffer: &mut HistoryBuffer, now: Duration, reports: &BTreeMap<String, Report>) {
-        buffer.record(now, reports, &MissedRules::default(), Phase::Running);
+        buffer.record(
+            now,
+            &Changes::complete(reports.clone()),
+            &MissedRules::default(),
+            Phase::Running,
+        );
     }
 
     /// Formats each change of a device as its time, its state and its cause.
@@ -318,7 +334,7 @@ mod tests {
     #[test]
     fn an_outage_is_recorded_once_at_the_time_of_its_window() {
         let mut buffer = HistoryBuffer::default();
-        let valve = reports([("valve", report("off", STARTUP_CAUSE))]);
+        let valve = Changes::complete(reports([("valve", report("off", STARTUP_CAUSE))]));
         let reason = MissReason::Outage { opened_at_ms: -600_000 };
         let rules = vec![MissedRule { rule: "rule morning".into(), reason }];
         let mut missed = MissedRules { rules: [("valve".into(), rules)].into(), uptime: secs(0) };

@@ -19,7 +19,7 @@ mod files;
 mod observer;
 mod reasons;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
@@ -35,6 +35,7 @@ use solder_base::blocking::unblock;
 use solder_base::logging;
 use solder_base::signal::within;
 use solder_cluster::clock;
+use solder_device_logic::controller::Cursor;
 
 pub use self::buffer::Sample;
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent, MissedRules};
@@ -104,6 +105,8 @@ struct RecorderState {
     files: Arc<Mutex<HistoryFiles>>,
     started: Instant,
     buffer: RefCell<HistoryBuffer>,
+    /// The changes of devices that the buffer has.
+    cursor: Cell<Cursor>,
 }
 
 enum RecorderEvent {
@@ -166,6 +169,7 @@ impl HistoryRecorder {
             files: Arc::new(Mutex::new(files)),
             started: Instant::now(),
             buffer: RefCell::default(),
+            cursor: Cell::default(),
         }))
     }
 
@@ -214,15 +218,15 @@ impl HistoryRecorder {
         self.catch_up(&agent).await;
 
         loop {
-            let event = self.next_event(&changes, interval_end).await;
-            self.catch_up(&agent).await;
-
-            match event {
+            match self.next_event(&changes, interval_end).await {
                 RecorderEvent::AgentStopped => return,
                 RecorderEvent::DeviceChanged => {
+                    let recorder = self.clone();
+                    agent.call(move |agent, now| recorder.observe_changes(agent, now)).await;
                     Timer::after(BATCH_DELAY).await;
                 }
                 RecorderEvent::IntervalEnded => {
+                    self.catch_up(&agent).await;
                     self.0.buffer.borrow_mut().end_interval(self.now());
                     // Count from now, because a board that was suspended has no values for the
                     // missed intervals.
@@ -243,11 +247,22 @@ impl HistoryRecorder {
         agent.call(move |agent, now| recorder.observe(agent, now)).await;
     }
 
-    /// This runs on the agent, so that concurrent callers cannot record reports out of order.
+    /// Records all devices. One that has not changed may have entries that have settled since.
     pub(super) fn observe(&self, agent: &DeviceAgent, now: Duration) {
+        self.0.cursor.take();
+        self.observe_changes(agent, now);
+    }
+
+    /// This runs on the agent, so that concurrent callers cannot record reports out of order.
+    fn observe_changes(&self, agent: &DeviceAgent, now: Duration) {
         let phase = if agent.is_stopping() { Phase::Stopping } else { Phase::Running };
-        let reports = agent.controller.reports(now);
-        let missed = MissedRules { rules: agent.controller.missed_rules(), uptime: now };
+        let mut cursor = self.0.cursor.get();
+        let reports = agent.controller.changed_reports(now, &mut cursor);
+        self.0.cursor.set(cursor);
+
+        let names = reports.entries.keys();
+        let rules = names.map(|name| (name.clone(), agent.controller.missed_rules(name))).collect();
+        let missed = MissedRules { rules, uptime: now };
         self.0.buffer.borrow_mut().record(self.now(), &reports, &missed, phase);
     }
 

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use std::{env, mem};
 
 use serde::{Deserialize, Serialize};
-use smol::Task;
+use solder_base::blocking::{Unblocked, unblock};
 use solder_base::signal::{finished, within};
 use solder_base::system::write_atomic;
 use solder_cluster::board::record;
@@ -78,7 +78,7 @@ pub(super) struct HealthFiles {
     data_dir: PathBuf,
     live: Option<HealthLog>,
     durable: HealthLog,
-    writing: Option<Task<io::Result<()>>>,
+    writing: Option<Unblocked<io::Result<()>>>,
     /// Set while the durable file cannot be written.
     retry_at: Option<Instant>,
     after_this_write: Vec<Response>,
@@ -131,7 +131,7 @@ impl HealthFiles {
             self.writing.is_none() && self.retry_at.is_none_or(|at| at <= Instant::now());
         if may_write && let Some(write) = self.durable.next_write(monitor) {
             let data_dir = self.data_dir.clone();
-            self.writing = Some(smol::unblock(move || write.run_in(&data_dir)));
+            self.writing = Some(unblock(move || write.run_in(&data_dir)));
             self.after_this_write = mem::take(&mut self.after_next_write);
         }
 

@@ -15,8 +15,7 @@ use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use smol::Task;
-use solder_base::blocking::unblock;
+use solder_base::blocking::{Unblocked, unblock};
 use solder_base::signal::finished;
 use solder_client::rpc::conditions::{SERVICES_FILE_DAMAGED, SERVICES_MISSING};
 use solder_cluster::member::Cluster;
@@ -48,6 +47,7 @@ enum FileState {
 #[derive(Default)]
 struct Batch {
     responses: Vec<Response>,
+    changed: BTreeSet<String>,
     /// What to return to if the save fails, for each ID that was registered.
     previous: BTreeMap<String, PreviousInstance>,
 }
@@ -74,12 +74,12 @@ pub(super) struct Persistence {
     layout: Option<FileLayout>,
     /// The file needs a backup before it is written.
     is_damaged: bool,
-    /// This includes invalid entries.
-    entries: SavedEntries,
+    /// This includes invalid entries. A running save shares them until the next change.
+    entries: Arc<SavedEntries>,
     invalid: BTreeMap<String, EntryError>,
     /// The IDs in the config files.
     configured: BTreeSet<String>,
-    saving: Option<Task<Result<FileLayout, ServicesFileError>>>,
+    saving: Option<Unblocked<Result<FileLayout, ServicesFileError>>>,
     this_save: Batch,
     next_save: Batch,
 }
@@ -93,7 +93,7 @@ impl Persistence {
             stamp: None,
             layout: None,
             is_damaged: false,
-            entries: SavedEntries::new(),
+            entries: Arc::default(),
             invalid: BTreeMap::new(),
             configured: BTreeSet::new(),
             saving: None,
@@ -164,7 +164,7 @@ impl Persistence {
         found.retain(|id, entry| self.entries.get(id) != Some(entry));
         let changed = found.keys().cloned().collect();
         self.invalid.retain(|id, _| !found.contains_key(id));
-        self.entries.extend(found);
+        self.entries_mut().extend(found);
         changed
     }
 
@@ -207,7 +207,7 @@ impl Persistence {
     /// `running` is the instance that `service` replaces.
     pub(super) fn insert(&mut self, service: &Service, running: Option<LocalInstance>) {
         let id = &service.id.id;
-        let entry = self.entries.insert(id.clone(), SavedEntry::new(service));
+        let entry = self.entries_mut().insert(id.clone(), SavedEntry::new(service));
         self.next_save.previous.entry(id.clone()).or_insert(PreviousInstance { entry, running });
         self.mark_changed(id);
     }
@@ -220,16 +220,21 @@ impl Persistence {
             }
         }
 
-        let was_saved = self.entries.remove(id).is_some();
+        let was_saved = self.entries_mut().remove(id).is_some();
         if was_saved {
             self.mark_changed(id);
         }
         was_saved
     }
 
+    fn entries_mut(&mut self) -> &mut SavedEntries {
+        Arc::make_mut(&mut self.entries)
+    }
+
     fn mark_changed(&mut self, id: &str) {
         assert!(!self.is_unread(), "an unread file is never changed");
         self.state = FileState::Outdated;
+        self.next_save.changed.insert(id.to_owned());
 
         if self.invalid.remove(id).is_some() {
             self.report_invalid();
@@ -290,14 +295,17 @@ impl Persistence {
     fn start_save(&mut self) {
         let data_dir = self.data_dir.clone();
         let entries = self.entries.clone();
-        let layout = self.layout.take();
+        let mut layout = self.layout.take();
+        if let Some(layout) = &mut layout {
+            layout.changed = mem::take(&mut self.next_save.changed);
+        }
         let is_damaged = self.is_damaged;
 
-        self.saving = Some(smol::unblock(move || {
+        self.saving = Some(unblock(move || {
             if is_damaged {
                 saved::back_up(&data_dir)?;
             }
-            saved::write(&data_dir, entries, layout)
+            saved::write(&data_dir, &entries, layout)
         }));
         self.this_save = mem::take(&mut self.next_save);
         self.state = FileState::Current;
@@ -323,8 +331,8 @@ impl Persistence {
         let mut replaced = Vec::new();
         for (id, previous) in oldest {
             match previous.entry {
-                Some(entry) => self.entries.insert(id, entry),
-                None => self.entries.remove(&id),
+                Some(entry) => self.entries_mut().insert(id, entry),
+                None => self.entries_mut().remove(&id),
             };
             replaced.extend(previous.running);
         }

@@ -18,7 +18,7 @@ use super::drains::Drains;
 use super::local::{Detail, LocalInstance};
 use super::monitor::Monitor;
 use crate::instance::{OUTPUT_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::publisher::{ServiceKey, ServicePublisher, ServiceValues};
+use crate::publisher::{ServiceKey, ServicePublisher};
 use crate::{HealthyNames, Instance, InstanceId};
 
 /// Changes within this time share one update of the names, which visits all instances.
@@ -39,8 +39,6 @@ pub(super) struct Publication {
     has_instances: bool,
     /// All values must be rebuilt, because something that they share has changed.
     is_outdated: bool,
-    /// The keys that should be in the store. `publisher` writes the differences.
-    desired: ServiceValues,
     /// The IDs whose registration is not saved yet, each with the instances that wait for that.
     held: BTreeMap<String, BTreeSet<InstanceId>>,
     publisher: ServicePublisher,
@@ -55,8 +53,7 @@ impl Publication {
         names: Option<Rc<HealthyNames>>,
         data_dir: &Path,
     ) -> Publication {
-        // `desired` starts with the registrations that an earlier process has left.
-        let (publisher, desired) = ServicePublisher::new(cluster.clone()).await;
+        let publisher = ServicePublisher::new(cluster.clone()).await;
 
         Publication {
             board: BoardFacts::new(),
@@ -65,7 +62,6 @@ impl Publication {
             has_leader: false,
             has_instances: false,
             is_outdated: true,
-            desired,
             held: BTreeMap::new(),
             publisher,
             names,
@@ -83,7 +79,9 @@ impl Publication {
         let mut changed = mem::take(&mut monitor.changed);
         if mem::take(&mut self.is_outdated) {
             changed.extend(monitor.services().map(|service| service.id.clone()));
-            for ServiceKey::Instance(id) | ServiceKey::Registration(id) in self.desired.keys() {
+            for ServiceKey::Instance(id) | ServiceKey::Registration(id) in
+                self.publisher.desired().keys()
+            {
                 changed.insert(id.clone());
             }
         }
@@ -97,7 +95,6 @@ impl Publication {
                     self.rebuild_keys(monitor.get(&id), id);
                 }
             }
-            self.publisher.is_synced = false;
 
             let count = monitor.instances().len() as u32;
             let delay = ANNOUNCE_DELAY + ANNOUNCE_DELAY_PER_INSTANCE * count;
@@ -108,7 +105,7 @@ impl Publication {
             self.announce(monitor);
         }
         if self.may_publish() {
-            self.publisher.start(&self.desired);
+            self.publisher.start();
         }
     }
 
@@ -132,16 +129,14 @@ impl Publication {
         match local {
             Some(local) if local.is_health_known() => {
                 let instance = self.describe(local, Detail::Published);
-                self.desired.insert(registration_key, instance.to_registration());
-                self.desired.insert(instance_key, encode(instance));
+                self.publisher.set(registration_key, Some(instance.to_registration()));
+                self.publisher.set(instance_key, Some(encode(instance)));
             }
             // Publish no value before the first result, but keep an existing registration.
-            Some(_) => {
-                self.desired.remove(&instance_key);
-            }
+            Some(_) => self.publisher.set(instance_key, None),
             None => {
-                self.desired.remove(&instance_key);
-                self.desired.remove(&registration_key);
+                self.publisher.set(instance_key, None);
+                self.publisher.set(registration_key, None);
             }
         }
     }
@@ -174,14 +169,16 @@ impl Publication {
                 usable.push((local.service.id.clone(), instance));
             }
         }
-        usable.retain(|(id, _)| self.desired.contains_key(&ServiceKey::Instance(id.clone())));
+        usable.retain(|(id, _)| {
+            self.publisher.desired().contains_key(&ServiceKey::Instance(id.clone()))
+        });
         names.set(usable, self.board.networks.clone());
     }
 
     /// Waits until `update` may have work. Cancel-safe.
     pub(super) async fn wait(&mut self) {
         // A board that has never had a service watches nothing.
-        if !self.has_instances && self.drains.is_idle() && self.publisher.is_idle(&self.desired) {
+        if !self.has_instances && self.drains.is_idle() && self.publisher.is_idle() {
             return pending().await;
         }
 
@@ -202,7 +199,7 @@ impl Publication {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let publish_at = self.publisher.due(&self.desired).filter(|_| self.may_publish());
+        let publish_at = self.publisher.due().filter(|_| self.may_publish());
         let refresh_at = self.has_instances.then_some(self.board.next_read);
         [publish_at, refresh_at, self.announce_at].into_iter().flatten().min()
     }

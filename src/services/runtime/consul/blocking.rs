@@ -211,7 +211,7 @@ fn allowed_wait(requested: Duration, client_index: u64, result_index: u64) -> Du
 
 /// Returns the version of the result in `view`, given the last version for the same query.
 async fn next_version(previous: Version, view: &View) -> Version {
-    let snapshot_hash = hash(&(view.index, &view.nodes));
+    let snapshot_hash = view.inputs_hash();
     if snapshot_hash == previous.snapshot_hash {
         return previous;
     }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use solder_base::pieces::{Disconnected, Rows, Sink};
 use solder_base::signal::Boxed;
 
+use super::blocking::hash;
 use super::checks::{CheckRow, instance_checks, node_checks, service_id, status_name};
 use super::model::{CatalogRow, HealthRow, NodeRow, RowKind, ServiceRow};
 use super::nodes::{Node, Nodes};
@@ -111,6 +112,18 @@ impl Rows for View {
 }
 
 impl View {
+    /// Changes whenever the result may have changed, and costs much less than the result.
+    pub(super) fn inputs_hash(&self) -> u64 {
+        match self.query {
+            CatalogQuery::Nodes => hash(&self.nodes),
+            CatalogQuery::Services if self.selection.filter.is_empty() => {
+                let inputs = self.entries.iter().map(|it| (it.name(), &it.instance.tags));
+                hash(&Vec::from_iter(inputs))
+            }
+            _ => hash(&(self.index, &self.nodes)),
+        }
+    }
+
     async fn write_nodes(&self, out: &mut RowWriter<'_>) -> Written {
         out.raw(b"[");
         for node in self.selected_nodes().values() {

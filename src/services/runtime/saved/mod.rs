@@ -122,13 +122,13 @@ pub fn add_saved_instances(data_dir: &Path, copy: &[u8]) -> Result<(), ServicesF
     if contents.damaged_line.is_some() {
         back_up(data_dir)?;
     }
-    write(data_dir, contents.entries, None).map(drop)
+    write(data_dir, &contents.entries, None).map(drop)
 }
 
 /// Saves `entries` durably. With the `layout` from the previous call, writes only the changes.
 pub(super) fn write(
     data_dir: &Path,
-    entries: SavedEntries,
+    entries: &SavedEntries,
     layout: Option<FileLayout>,
 ) -> Result<FileLayout, ServicesFileError> {
     let path = data_dir.join(FILE);

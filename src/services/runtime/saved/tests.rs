@@ -56,7 +56,7 @@ fn definitions_round_trip() {
         entries.insert(service.id.id.clone(), SavedEntry::new(&service));
         services.push(service);
     }
-    write(dir.path(), entries, None).unwrap();
+    write(dir.path(), &entries, None).unwrap();
 
     let entries = read(dir.path()).unwrap().entries;
     assert_eq!(read_as_toml(dir.path()), entries);
@@ -88,7 +88,7 @@ fn changes_rarely_rewrite_the_file_and_plain_toml_shows_each_change() {
     let names: Vec<String> = (0..100).map(|number| format!("web{number}")).collect();
     let mut entries: SavedEntries =
         names.iter().map(|name| (name.clone(), entry(name, 1))).collect();
-    let mut layout = write(dir.path(), entries.clone(), None).unwrap();
+    let mut layout = write(dir.path(), &entries, None).unwrap();
     let mut rewrites = 0;
 
     for (port, name) in (2..150).zip(names[..7].iter().cycle()) {
@@ -97,7 +97,8 @@ fn changes_rarely_rewrite_the_file_and_plain_toml_shows_each_change() {
             _ => entries.insert(name.clone(), entry(name, port)),
         };
         let inode = layout.stamp.inode;
-        layout = write(dir.path(), entries.clone(), Some(layout)).unwrap();
+        layout.changed.insert(name.clone());
+        layout = write(dir.path(), &entries, Some(layout)).unwrap();
         rewrites += usize::from(layout.stamp.inode != inode);
 
         let contents = read(dir.path()).unwrap();

@@ -7,9 +7,10 @@
 //!
 //! The file is rewritten when half of it is obsolete, and if this process has not written it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write as _};
+use std::mem;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -30,12 +31,15 @@ pub(crate) struct FileLayout {
     records: BTreeMap<String, (u64, SavedEntry)>,
     size_bytes: u64,
     obsolete_bytes: u64,
+    /// The IDs whose entries may differ from their records.
+    pub(crate) changed: BTreeSet<String>,
 }
 
-/// Makes the file hold exactly `entries`. `layout` is the result of the previous call.
+/// Makes the file hold exactly `entries`. `layout` is the result of the previous call, and must
+/// know which entries have changed since.
 pub(super) fn write(
     path: &Path,
-    entries: SavedEntries,
+    entries: &SavedEntries,
     layout: Option<FileLayout>,
 ) -> io::Result<FileLayout> {
     if let Some(layout) = layout
@@ -51,7 +55,7 @@ pub(super) fn write(
     })
 }
 
-fn rewrite(temporary: &Path, path: &Path, entries: SavedEntries) -> io::Result<FileLayout> {
+fn rewrite(temporary: &Path, path: &Path, entries: &SavedEntries) -> io::Result<FileLayout> {
     let file = create_temporary(temporary)?;
     restrict_to_owner(temporary);
 
@@ -62,9 +66,9 @@ fn rewrite(temporary: &Path, path: &Path, entries: SavedEntries) -> io::Result<F
     let mut size_bytes = preamble.len() as u64;
     let mut records = BTreeMap::new();
     for (id, entry) in entries {
-        let text = encode(&entry, RecordState::Visible);
+        let text = encode(entry, RecordState::Visible);
         output.write_all(text.as_bytes())?;
-        records.insert(id, (size_bytes, entry));
+        records.insert(id.clone(), (size_bytes, entry.clone()));
         size_bytes += text.len() as u64;
     }
 
@@ -73,7 +77,7 @@ fn rewrite(temporary: &Path, path: &Path, entries: SavedEntries) -> io::Result<F
     rename_durably(temporary, path)?;
 
     let stamp = FileStamp::new(&file.metadata()?);
-    Ok(FileLayout { stamp, records, size_bytes, obsolete_bytes: 0 })
+    Ok(FileLayout { stamp, records, size_bytes, obsolete_bytes: 0, changed: BTreeSet::new() })
 }
 
 impl FileLayout {
@@ -88,17 +92,17 @@ impl FileLayout {
         (stamp == self.stamp && stamp.size_bytes == self.size_bytes).then_some(file)
     }
 
-    fn update(mut self, file: &File, entries: SavedEntries) -> io::Result<FileLayout> {
+    fn update(mut self, file: &File, entries: &SavedEntries) -> io::Result<FileLayout> {
         let mut obsolete = Vec::new();
-        self.records.retain(|id, (offset, entry)| {
+        for id in &self.changed {
+            let Some((_, recorded)) = self.records.get(id) else { continue };
             let state = match entries.get(id) {
-                Some(current) if current == entry => return true,
+                Some(current) if current == recorded => continue,
                 Some(_) => RecordState::Hidden,
                 None => RecordState::Removed,
             };
-            obsolete.push((*offset, entry.clone(), state));
-            false
-        });
+            obsolete.extend(self.records.remove(id).map(|(offset, entry)| (offset, entry, state)));
+        }
 
         let previous_bytes = self.size_bytes;
         let added = self.append_missing(file, entries).inspect_err(|_| {
@@ -118,20 +122,21 @@ impl FileLayout {
         Ok(self)
     }
 
-    /// Appends a hidden record for each entry that has no record, and returns those records.
+    /// Appends a hidden record for each changed entry that has no record, and returns those records.
     fn append_missing(
         &mut self,
         file: &File,
-        mut entries: SavedEntries,
+        entries: &SavedEntries,
     ) -> io::Result<Vec<(u64, SavedEntry)>> {
-        entries.retain(|id, _| !self.records.contains_key(id));
-
         let mut added = Vec::new();
-        for (id, entry) in entries {
+        for id in mem::take(&mut self.changed) {
+            let Some(entry) = entries.get(&id).filter(|_| !self.records.contains_key(&id)) else {
+                continue;
+            };
             let offset = self.size_bytes;
-            self.size_bytes += write_record(file, offset, &entry, RecordState::Hidden)?;
+            self.size_bytes += write_record(file, offset, entry, RecordState::Hidden)?;
             self.records.insert(id, (offset, entry.clone()));
-            added.push((offset, entry));
+            added.push((offset, entry.clone()));
         }
 
         if !added.is_empty() {

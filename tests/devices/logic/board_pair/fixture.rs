@@ -401,8 +401,12 @@ impl BoardPair {
 
         let member = &mut self.boards[board];
         let uptime = self.now - member.started_at;
-        let effects = member.controller.as_mut().unwrap().poll(uptime);
+        let controller = member.controller.as_mut().unwrap();
+        let effects = controller.poll(uptime);
         let is_busy = !effects.is_empty();
+        if !is_busy && let Err(difference) = controller.audit(uptime) {
+            panic!("{difference}");
+        }
         for effect in effects {
             self.execute(board, uptime, effect);
         }
@@ -466,8 +470,8 @@ impl BoardPair {
             Effect::Write { request, devices, .. } => {
                 controller.written(uptime, &devices, store.txn(&request).map(drop));
             }
-            Effect::Save { all, durable, .. } => {
-                member.volatile_file = all;
+            Effect::Save { changes, durable, .. } => {
+                changes.apply_to(&mut member.volatile_file);
                 if let Some(durable) = durable {
                     member.durable_file = durable;
                     member.durable_writes += 1;

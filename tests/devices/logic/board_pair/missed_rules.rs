@@ -23,8 +23,8 @@ fn setup() -> BoardPair {
 }
 
 fn reasons(pair: &mut BoardPair) -> Vec<MissReason> {
-    let missed = pair.with_controller(SHED, |controller, _| controller.missed_rules());
-    missed["valve"].iter().map(|missed| missed.reason.clone()).collect()
+    let missed = pair.with_controller(SHED, |controller, _| controller.missed_rules("valve"));
+    missed.iter().map(|missed| missed.reason.clone()).collect()
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl World {
     pub(crate) fn check_saved_pulses(&mut self, board_id: BoardId, saved: &SavedOutputs) {
         let state = self.reload_state(board_id);
         let name = state.names.counter();
-        let count = saved[name].count;
+        let Some(count) = saved.get(name).map(|saved| saved.count) else { return };
         let count_min = state.saved_pulses_min;
         state.saved_pulses_min = count;
 

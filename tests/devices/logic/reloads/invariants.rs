@@ -56,7 +56,7 @@ impl World {
             Effect::Measure(name) if name != WAITING_SENSOR => {
                 self.check_step_may_use(board_id, name);
             }
-            Effect::Save { all, .. } => self.check_saved_pulses(board_id, all),
+            Effect::Save { changes, .. } => self.check_saved_pulses(board_id, &changes.entries),
             _ => {}
         }
     }

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use solder_base::types::{Error, LeaseId, ReservePurpose, TxnRequest};
 use solder_device_logic::controller::{
-    CheckResult, Effect, Guards, ReportCheck, SavedOutputs, is_relevant, remote_inputs_of,
+    Changes, CheckResult, Effect, Guards, ReportCheck, SavedOutputs, SavedState, is_relevant,
+    remote_inputs_of,
 };
 use solder_device_logic::{BoardList, EffectError, KeyPart, KeyRow};
 
@@ -43,7 +44,9 @@ impl World {
             Effect::Write { request, devices, reserve } => {
                 self.write_keys(board_id, request, devices, reserve);
             }
-            Effect::Save { all, durable, .. } => self.save_outputs(board_id, uptime, all, durable),
+            Effect::Save { changes, durable, .. } => {
+                self.save_outputs(board_id, uptime, changes, durable)
+            }
             Effect::SaveRestarts(_) => self.controller(board_id).restarts_saved(Ok(())),
             Effect::SaveGuards(guards) => self.save_guards(board_id, guards),
             Effect::Reply { id, outcome, .. } if id >= FIRST_NUMBER_COMMAND_ID => {
@@ -193,16 +196,16 @@ impl World {
         });
     }
 
-    /// Writes `all` to the volatile file, and syncs `durable` to the disk.
+    /// Writes `changes` to the volatile file, and syncs `durable` to the disk.
     /// The volatile file survives a crash, but not a power cut.
     fn save_outputs(
         &mut self,
         board_id: BoardId,
         uptime: Duration,
-        all: SavedOutputs,
+        changes: Changes<SavedState>,
         durable: Option<SavedOutputs>,
     ) {
-        self.boards[board_id].volatile_file = all;
+        changes.apply_to(&mut self.boards[board_id].volatile_file);
         match durable {
             Some(durable) => self.save_durable_file(board_id, durable),
             // Runs with a model finish most unsynced writes immediately.

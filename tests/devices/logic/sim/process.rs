@@ -8,11 +8,13 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
+use solder_base::types::{Bug, Bugs};
 use solder_device_logic::controller::{
     Config, Controller, Effect, GracePeriods, Restarts, WallClock,
 };
 use solder_device_logic::{BoardList, Calendar, KeyRow, Level};
 
+use super::invariants::Invariant;
 use super::{BoardId, World};
 use crate::priorities::Observation;
 use crate::time::{GRACE, millis, secs};
@@ -246,7 +248,7 @@ impl World {
         for poll_count in 0.. {
             let effects = self.controller(board_id).poll(uptime);
             if effects.is_empty() {
-                return;
+                return self.audit_controller(board_id, uptime);
             }
             assert!(poll_count < POLLS_MAX, "the controller is in a loop: {effects:?}");
 
@@ -258,6 +260,14 @@ impl World {
             if has_drive {
                 self.update_model(board_id);
             }
+        }
+    }
+
+    fn audit_controller(&mut self, board_id: BoardId, uptime: Duration) {
+        // Another bug would often be found here, and not by the invariant that it is meant to test.
+        let is_audited = self.bugs == Bugs::default() || self.bugs.has(Bug::ReaderStaysAsleep);
+        if is_audited && let Err(difference) = self.controller(board_id).audit(uptime) {
+            self.report_violation(Invariant::VisitsSuffice, format!("b{board_id}: {difference}"));
         }
     }
 

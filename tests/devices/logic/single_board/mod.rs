@@ -218,7 +218,7 @@ impl SingleBoard {
 
             let effects = controller.poll(self.uptime);
             if effects.is_empty() {
-                return;
+                return controller.audit(self.uptime).unwrap_or_else(|error| panic!("{error}"));
             }
             for effect in effects {
                 self.execute(effect);

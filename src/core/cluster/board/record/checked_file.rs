@@ -41,7 +41,7 @@ impl From<FileError> for io::Error {
     }
 }
 
-/// All changes are atomic and durable, except with `store_unsynced`. The methods block.
+/// All changes are atomic and durable, except with `write_unsynced`. The methods block.
 ///
 /// A `.toml` file needs the methods that end in `_toml`. Choosing the format at run time would
 /// compile both formats for every type.
@@ -87,9 +87,9 @@ impl CheckedFile {
 
     /// Overwrites the file in place, which costs no more than one write per 30 s however often it
     /// changes. Truncating or renaming would make ext4 flush the file.
-    pub fn store_unsynced(&self, value: &impl Serialize) -> Result<(), FileError> {
+    pub fn write_unsynced(&self, json: String) -> Result<(), FileError> {
         let write = || {
-            let text = checksum_line::prepend(&(serde_json::to_string(value)? + "\n"));
+            let text = checksum_line::prepend(&(json + "\n"));
             ensure_dir(self.dir())?;
             let mut options = OpenOptions::new();
             options.write(true).create(true).truncate(false).mode(0o600);
@@ -98,7 +98,7 @@ impl CheckedFile {
         write().map_err(|error| self.unwritable(error))
     }
 
-    /// Reads what `store_unsynced` has written. The rest of a longer content may follow it.
+    /// Reads what `write_unsynced` has written. The rest of a longer content may follow it.
     pub fn load_unsynced<T: DeserializeOwned>(&self) -> Option<T> {
         let bytes = fs::read(&self.path).ok()?;
         let lines: Vec<_> = bytes.split_inclusive(|&byte| byte == b'\n').take(2).collect();

@@ -84,6 +84,12 @@ impl Consumers {
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
     }
 
+    /// The outputs that have a wire from this device.
+    pub(crate) fn wired_outputs(&self, input: &DeviceName) -> impl Iterator<Item = &DeviceName> {
+        let wires = self.of(input).filter(move |((_, part), _)| part.input() == Some(input));
+        wires.map(|((output, _), _)| output)
+    }
+
     pub(crate) fn needs_gestures(&self, input: &DeviceName) -> bool {
         self.of(input).any(|(_, needs)| needs.gestures)
     }

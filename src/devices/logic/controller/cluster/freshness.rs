@@ -12,6 +12,7 @@
 //! cluster has an alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Bug, Bugs};
@@ -19,7 +20,7 @@ use solder_base::types::{Bug, Bugs};
 use super::link::ClusterLink;
 use super::remote_input::{GracePeriods, RemoteInput, RemoteUpdate};
 use super::report_check::{CheckResult, ReportCheck};
-use crate::controller::common::{Deadlines, Timing};
+use crate::controller::common::{Agenda, Deadlines, Timing};
 use crate::controller::conditions::Readings;
 use crate::{DeviceName, KeyRow, Report, Trust};
 
@@ -31,47 +32,55 @@ pub(crate) struct Freshness {
     grace: GracePeriods,
     lease_ttl: Duration,
     bugs: Bugs,
-    inputs: BTreeMap<DeviceName, RemoteInput>,
+    inputs: Agenda<DeviceName, RemoteInput>,
     /// When to read the reports that have not been rewritten since an alarm.
     reread_at: Option<Duration>,
 }
 
 impl Freshness {
     pub(crate) fn new(grace: GracePeriods, lease_ttl: Duration, bugs: Bugs) -> Freshness {
-        Freshness { grace, lease_ttl, bugs, inputs: BTreeMap::new(), reread_at: None }
+        Freshness { grace, lease_ttl, bugs, inputs: Agenda::default(), reread_at: None }
     }
 
     /// Tells whether some input has had no recent check that has ended.
     pub(crate) fn awaits_checks(&self, now: Duration) -> bool {
-        self.inputs.values().any(|input| !input.has_recent_response(now, self.grace))
+        self.inputs.iter().any(|(_, input)| !input.has_recent_response(now, self.grace))
     }
 
     pub(crate) fn check_all_now(&mut self) {
-        for input in self.inputs.values_mut() {
+        self.inputs.wake_all();
+        for (_, input, _) in self.inputs.visit() {
             input.request_check();
         }
     }
 
     fn input(&mut self, now: Duration, name: &DeviceName) -> &mut RemoteInput {
-        self.inputs.entry(name.clone()).or_insert_with(|| RemoteInput::new(now))
+        if self.inputs.get(name).is_none() {
+            self.inputs.insert(name.clone(), RemoteInput::new(now));
+        }
+        self.inputs.wake(name).expect("it has just been inserted").0
     }
 
     /// Returns a check for each board that is due. It does not wait for the previous check, which
     /// may have been lost.
-    pub(crate) fn due_checks(&mut self, timer: &mut Deadlines) -> Vec<ReportCheck> {
+    pub(crate) fn due_checks(&mut self, now: Duration) -> Vec<ReportCheck> {
         let mut checks = BTreeMap::new();
-        for (name, input) in &self.inputs {
+        for (name, input, timer) in self.inputs.visit() {
             if input.is_check_due(self.grace, timer) {
                 checks.entry(name.board.clone()).or_insert_with(|| ReportCheck {
                     board: name.board.clone(),
                     devices: Vec::new(),
                     leases: BTreeSet::new(),
-                    sent_at: timer.now(),
+                    sent_at: now,
                 });
             }
         }
+        if checks.is_empty() {
+            return Vec::new();
+        }
 
-        for (name, input) in &mut self.inputs {
+        self.inputs.wake_if(|name, _| checks.contains_key(&name.board));
+        for (name, input, _) in self.inputs.visit() {
             let Some(check) = checks.get_mut(&name.board) else { continue };
             input.join_check(&name.name, check);
         }
@@ -80,7 +89,9 @@ impl Freshness {
 
     /// Call this when the cluster's timeouts may have changed.
     pub(crate) fn set_grace_periods(&mut self, grace: GracePeriods) {
-        self.grace = grace;
+        if mem::replace(&mut self.grace, grace) != grace {
+            self.inputs.wake_all();
+        }
     }
 
     /// The result of `Effect::CheckReports`.
@@ -92,7 +103,7 @@ impl Freshness {
     ) {
         for name in &check.devices {
             let name = DeviceName::new(&check.board, name);
-            if let Some(input) = self.inputs.get_mut(&name) {
+            if let Some((input, _)) = self.inputs.wake(&name) {
                 input.checked(now, &name.name, check, result);
             }
         }
@@ -131,7 +142,7 @@ impl Freshness {
     }
 
     /// Derives the trust in an input from its age, and passes it to rules and limits.
-    pub(crate) fn update_trust(
+    fn update_trust(
         &mut self,
         name: &DeviceName,
         inputs: &mut Readings,
@@ -150,12 +161,16 @@ impl Freshness {
     /// Makes an input unknown when it expires, and passes on a report that has been confirmed.
     pub(crate) fn poll_input(
         &mut self,
+        now: Duration,
         name: &DeviceName,
         inputs: &mut Readings,
-        timer: &mut Deadlines,
     ) -> Option<RemoteUpdate> {
-        let trust = self.update_trust(name, inputs, timer);
-        self.input(timer.now(), name).update_for_wires(trust)
+        let mut ageing = Deadlines::new(now);
+        let trust = self.update_trust(name, inputs, &mut ageing);
+
+        let (input, timer) = self.inputs.wake(name)?;
+        *timer = ageing;
+        input.update_for_wires(trust)
     }
 
     pub(crate) fn forget_report(&mut self, now: Duration, input: &DeviceName) {
@@ -171,8 +186,17 @@ impl Freshness {
         timer.take_due(&mut self.reread_at)
     }
 
-    pub(crate) fn retain(&mut self, needed: &BTreeSet<DeviceName>) {
-        self.inputs.retain(|name, _| needed.contains(name));
+    /// Keeps exactly these inputs, and wakes them.
+    pub(crate) fn track(&mut self, now: Duration, needed: &BTreeSet<DeviceName>) {
+        for name in needed {
+            self.input(now, name);
+        }
+
+        let names = self.inputs.iter().map(|(name, _)| name);
+        let unneeded: Vec<_> = names.filter(|name| !needed.contains(name)).cloned().collect();
+        for name in &unneeded {
+            self.inputs.remove(name);
+        }
     }
 
     /// See [`RemoteInput::release_to_wires`].
@@ -189,5 +213,28 @@ impl Freshness {
     /// Tells whether this board has been cut off for too long to confirm its own reports.
     pub(crate) fn is_cut_off(&self, now: Duration, link: &ClusterLink) -> bool {
         !link.is_current() && now >= link.since() + self.grace.overdue_after
+    }
+}
+
+/// The methods of the agenda.
+impl Freshness {
+    pub(crate) fn begin_pass(&mut self, now: Duration) {
+        self.inputs.begin_pass(now);
+    }
+
+    pub(crate) fn awake_inputs(&self) -> Vec<DeviceName> {
+        self.inputs.awake().map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn sleep(&mut self) {
+        self.inputs.sleep();
+    }
+
+    pub(crate) fn next_wakeup(&self) -> Option<Duration> {
+        self.inputs.next_wakeup()
+    }
+
+    pub(crate) fn wakeups(&self) -> BTreeMap<DeviceName, Duration> {
+        self.inputs.wakeups()
     }
 }

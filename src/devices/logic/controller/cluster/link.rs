@@ -13,7 +13,7 @@ use crate::controller::common::{Deadlines, MAX_EVENT_AGE, Timing};
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The state of the connection to the cluster.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct ClusterLink {
     /// The board receives and applies the cluster's changes. Contact with the leader is not enough.
     is_current: bool,
@@ -84,14 +84,18 @@ impl ClusterLink {
     }
 
     /// Returns whether a sync starts now. `awaits_checks`: see [`CHECK_WAIT_MAX`].
-    pub(crate) fn start_sync(&mut self, awaits_checks: bool, timer: &mut Deadlines) -> bool {
+    pub(crate) fn start_sync(
+        &mut self,
+        awaits_checks: impl FnOnce() -> bool,
+        timer: &mut Deadlines,
+    ) -> bool {
         if !self.is_current || self.sync != SyncState::Needed {
             self.sync_due_at = None;
             return false;
         }
 
         let due_at = *self.sync_due_at.get_or_insert(timer.now() + CHECK_WAIT_MAX);
-        let is_due = !awaits_checks || timer.is_due(due_at);
+        let is_due = !awaits_checks() || timer.is_due(due_at);
         if is_due {
             self.sync = SyncState::Running;
         }

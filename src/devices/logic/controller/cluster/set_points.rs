@@ -12,6 +12,7 @@
 //! `freshness`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use super::link::ClusterLink;
 use super::report_check::{CheckResult, ReportCheck};
@@ -113,16 +114,20 @@ impl SetPoints {
         true
     }
 
-    /// Learns from the result of a check whether its board is a member of the cluster.
-    pub(crate) fn reports_checked(&mut self, check: &ReportCheck, result: &CheckResult) {
+    /// Learns from the result of a check whether its board is a member of the cluster. Returns
+    /// whether that has changed.
+    pub(crate) fn reports_checked(&mut self, check: &ReportCheck, result: &CheckResult) -> bool {
         let is_orphaned = match result {
             CheckResult::Confirmed(_) | CheckResult::Alive => false,
             CheckResult::NotAMember => true,
-            CheckResult::LeaseExpired | CheckResult::NoResponse => return,
+            CheckResult::LeaseExpired | CheckResult::NoResponse => return false,
         };
+
+        let mut has_changed = false;
         for (_, input) in self.inputs.iter_mut().filter(|(name, _)| name.board == check.board) {
-            input.is_orphaned = is_orphaned;
+            has_changed |= mem::replace(&mut input.is_orphaned, is_orphaned) != is_orphaned;
         }
+        has_changed
     }
 
     /// This board's own store may be out of date, so it counts only after this call.

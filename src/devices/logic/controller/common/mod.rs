@@ -1,11 +1,14 @@
-//! The terms that all parts of the controller share: deadlines, the causes of levels, and how
-//! recent or urgent a change is.
+//! The terms that all parts of the controller share: deadlines, the agenda, the causes of
+//! levels, and how recent or urgent a change is.
 
+mod agenda;
 mod cause;
 mod note;
 mod observation;
 mod timer;
 
+pub(super) use self::agenda::Agenda;
+pub use self::agenda::{Changes, Cursor};
 pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE, is_automatic_cause};
 pub(super) use self::cause::{Cause, Delay, Demand, StoredCause};
 pub(super) use self::note::Note;

@@ -25,7 +25,7 @@ pub(crate) enum Truth {
     True,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct ConditionState {
     condition: RuleCondition,
     truth: Truth,
@@ -43,7 +43,7 @@ struct ConditionState {
 }
 
 /// The conditions of one rule or limit.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ConditionList {
     states: Vec<ConditionState>,
     /// The last change of a condition has an unknown age.

@@ -1,7 +1,8 @@
 //! What rules and limits read: the states of devices, and the time of day.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use solder_base::types::{Bug, Bugs};
 
@@ -95,6 +96,8 @@ pub(crate) struct Readings {
     outdated: BTreeMap<DeviceName, Trust>,
     /// For rules, these take precedence over `values`.
     set_points: BTreeMap<DeviceName, SetPoint>,
+    /// The devices whose entries above have changed since `take_changed`.
+    changed: BTreeSet<DeviceName>,
     /// A reading has changed at an unknown time.
     is_late: bool,
     clock: WallClock,
@@ -130,7 +133,7 @@ impl Readings {
             }
         });
 
-        let previous = self.values.insert(device.clone(), value);
+        let previous = set(&mut self.values, device, Some(value), &mut self.changed);
         let is_same = previous
             .is_some_and(|it| it.reading == value.reading && it.switch_trust == value.switch_trust);
         if timing == Timing::Late && !is_same {
@@ -145,10 +148,7 @@ impl Readings {
         set_point: Option<SetPoint>,
         timing: Timing,
     ) {
-        let previous = match set_point {
-            Some(set_point) => self.set_points.insert(device.clone(), set_point),
-            None => self.set_points.remove(device),
-        };
+        let previous = set(&mut self.set_points, device, set_point, &mut self.changed);
         if timing == Timing::Late && previous != set_point {
             self.is_late = true;
         }
@@ -175,11 +175,8 @@ impl Readings {
     }
 
     pub(crate) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {
-        if trust == Trust::Current {
-            self.outdated.remove(device);
-        } else {
-            self.outdated.insert(device.clone(), trust);
-        }
+        let outdated = (trust != Trust::Current).then_some(trust);
+        set(&mut self.outdated, device, outdated, &mut self.changed);
     }
 
     pub(crate) fn reading(&self, device: &DeviceName) -> Option<Reading> {
@@ -221,6 +218,7 @@ impl Readings {
         Cow::Owned(Readings {
             values: values.collect(),
             outdated: BTreeMap::new(),
+            changed: BTreeSet::new(),
             set_points: self.set_points.clone(),
             clock: self.clock.clone(),
             ..*self
@@ -235,28 +233,28 @@ impl Readings {
         value_of: impl Fn(&str) -> Option<Value>,
     ) {
         for name in names.filter(|name| name.board == board) {
-            let Some(value) = value_of(&name.name) else {
-                self.values.remove(name);
-                continue;
-            };
-            if self.values.get(name) != Some(&value) {
-                self.values.insert(name.clone(), value);
-            }
+            set(&mut self.values, name, value_of(&name.name), &mut self.changed);
         }
     }
 
-    /// Takes a new reading of the clock, unless it differs only by noise.
-    pub(crate) fn set_clock(&mut self, clock: WallClock) {
-        if let WallClock::Trusted(old_zero_ms, old_calendar) = &self.clock
-            && let WallClock::Trusted(new_zero_ms, new_calendar) = &clock
-            && old_zero_ms.abs_diff(*new_zero_ms) < CLOCK_STEP_MS
-            && old_calendar == new_calendar
-        {
-            return;
-        }
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<DeviceName> {
+        mem::take(&mut self.changed)
+    }
 
-        self.clock = clock;
-        self.clock_version += 1;
+    /// Takes a new reading of the clock, unless it differs only by noise. Returns whether it has.
+    pub(crate) fn set_clock(&mut self, clock: WallClock) -> bool {
+        let is_same = match (&self.clock, &clock) {
+            (
+                WallClock::Trusted(old_ms, old_calendar),
+                WallClock::Trusted(new_ms, new_calendar),
+            ) => old_ms.abs_diff(*new_ms) < CLOCK_STEP_MS && old_calendar == new_calendar,
+            (old, new) => old.trust() == new.trust(),
+        };
+        if !is_same {
+            self.clock = clock;
+            self.clock_version += 1;
+        }
+        !is_same
     }
 
     pub(crate) fn clock(&self) -> &WallClock {
@@ -283,7 +281,25 @@ impl Readings {
 
     pub(crate) fn forget_unused(&mut self, readers: &Readers) {
         self.values.retain(|name, _| readers.is_read(name));
-        self.outdated.retain(|name, _| self.values.contains_key(name));
+        self.outdated.retain(|name, _| readers.is_read(name));
         self.set_points.retain(|name, _| readers.is_read(name));
     }
+}
+
+/// Sets or removes the entry of a device, and records a change. Returns the previous entry.
+fn set<T: Copy + PartialEq>(
+    map: &mut BTreeMap<DeviceName, T>,
+    device: &DeviceName,
+    entry: Option<T>,
+    changed: &mut BTreeSet<DeviceName>,
+) -> Option<T> {
+    let previous = map.get(device).copied();
+    if previous != entry {
+        changed.insert(device.clone());
+        match entry {
+            Some(entry) => map.insert(device.clone(), entry),
+            None => map.remove(device),
+        };
+    }
+    previous
 }

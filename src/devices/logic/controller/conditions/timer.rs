@@ -10,7 +10,7 @@ use crate::controller::common::Deadlines;
 use crate::{ConditionTimer, Trust};
 
 /// One result of a test whose devices are known.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Sample {
     pub(super) is_true: bool,
     pub(super) trust: Trust,
@@ -18,7 +18,7 @@ pub(super) struct Sample {
 }
 
 /// The history of a test's result.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct TestHistory {
     /// `None`: the test was unknown.
     previous: Option<Sample>,
@@ -26,7 +26,7 @@ pub(super) struct TestHistory {
     true_since: Option<Duration>,
     /// The test was known to be false just before `true_since`.
     has_seen_start: bool,
-    /// When a current value last made the test true.
+    /// When a current value last ceased to make the test true.
     last_true_at: Option<Duration>,
 }
 
@@ -34,7 +34,9 @@ impl TestHistory {
     /// Records the result of the test. `None`: it is unknown.
     pub(super) fn record(&mut self, now: Duration, sample: Option<Sample>) {
         let previous = std::mem::replace(&mut self.previous, sample);
-        if previous.into_iter().chain(sample).any(|it| it.is_true && it.trust.may_switch_on()) {
+        let is_proven =
+            |it: Option<Sample>| it.is_some_and(|it| it.is_true && it.trust.may_switch_on());
+        if is_proven(previous) && !is_proven(sample) {
             self.last_true_at = Some(now);
         }
 

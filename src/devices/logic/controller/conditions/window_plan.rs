@@ -5,7 +5,7 @@ use crate::Window;
 use crate::controller::common::{Deadlines, MAX_EVENT_AGE, Note};
 
 /// When the windows of a condition change next.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct WindowPlan {
     is_open: bool,
     /// In Unix time.

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use solder_base::types::Bugs;
 
-pub(super) use self::collection::Devices;
+pub(super) use self::collection::{Devices, Feature};
 use self::counter::Counter;
 pub use self::counter::CounterSpec;
 use self::input::InputState;
@@ -42,6 +42,7 @@ use self::outbox::Outbox;
 pub(super) use self::report_txn::{ReportContext, to_json};
 use self::saving::OffRecord;
 pub(super) use self::saving::{OffUpdate, SAVE_TIMEOUT};
+pub(super) use self::sensor::ReadQueue;
 pub use self::sensor::SensorSpec;
 use self::sensor::SensorState;
 pub use self::spec::{DeviceSpec, Dimming, Role};
@@ -278,6 +279,10 @@ impl Device {
 
     pub(crate) fn output_mut(&mut self) -> Option<&mut Output> {
         self.output.as_mut()
+    }
+
+    pub(crate) fn interlock_group(&self) -> Option<&str> {
+        Some(&self.output()?.settings().interlock.as_ref()?.group)
     }
 
     /// The level that the hardware has confirmed.

@@ -118,12 +118,13 @@ fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
 }
 
 impl Devices {
-    pub(crate) fn expire_values(&mut self, bugs: Bugs, timer: &mut Deadlines) {
-        for device in self.values_mut() {
+    pub(crate) fn expire_values(&mut self, bugs: Bugs) {
+        for (_, device, timer) in self.visit() {
             device.end_wait_for_number(timer);
-        }
+            if device.status.fault.is_some() {
+                continue;
+            }
 
-        for device in self.values_mut().filter(|device| device.status.fault.is_none()) {
             if !bugs.has(Bug::ReadingNeverExpires) {
                 device.expire_number(timer);
             }
@@ -134,52 +135,79 @@ impl Devices {
             }
         }
     }
+}
 
+/// Limits how many sensors are read at a time.
+#[derive(Default)]
+pub(crate) struct ReadQueue {
+    files: Lane,
+    programs: Lane,
+}
+
+/// The reads of one kind.
+#[derive(Default)]
+struct Lane {
+    /// The sensors whose read is due, and since when.
+    waiting: BTreeSet<(Duration, String)>,
+    /// The sensors whose read counts towards the limit.
+    running: Vec<String>,
+}
+
+impl ReadQueue {
     /// Returns the sensors to read now. Those in `retired` start no read.
-    pub(crate) fn start_reads(
+    pub(crate) fn poll(
         &mut self,
+        devices: &mut Devices,
         retired: &BTreeSet<String>,
         timer: &mut Deadlines,
     ) -> Vec<String> {
-        let mut started = self.start_reads_of_kind(false, retired, timer);
-        started.extend(self.start_reads_of_kind(true, retired, timer));
-        started
-    }
+        // A reload may have removed or redefined sensors.
+        if devices.are_all_awake() {
+            self.files.waiting.clear();
+            self.programs.waiting.clear();
+        }
 
-    /// Starts the reads that are due, the longest overdue first.
-    fn start_reads_of_kind(
-        &mut self,
-        is_program: bool,
-        retired: &BTreeSet<String>,
-        timer: &mut Deadlines,
-    ) -> Vec<String> {
-        let mut running = 0;
-        let mut due = Vec::new();
-        for (name, device) in self.iter_mut() {
-            let Some(sensor) = &mut device.sensor else { continue };
-            if sensor.spec.is_program != is_program {
-                continue;
-            }
-
-            if let Some(since) = sensor.reading_since {
-                let is_slow = timer.is_due(since + SLOW_READ_TIME);
-                if !is_slow {
-                    running += 1;
-                }
-            } else if !retired.contains(name) && timer.is_due(sensor.next_read_at) {
-                due.push((name, sensor));
+        for (name, device, timer) in devices.visit() {
+            let Some(sensor) = &device.sensor else { continue };
+            let lane = if sensor.spec.is_program { &mut self.programs } else { &mut self.files };
+            if sensor.reading_since.is_none() && timer.is_due(sensor.next_read_at) {
+                lane.waiting.insert((sensor.next_read_at, name.clone()));
             }
         }
 
-        let reads_max = if is_program { PROGRAM_READS_MAX } else { FILE_READS_MAX };
-        due.sort_by_key(|(_, sensor)| sensor.next_read_at);
-        due.truncate(reads_max.saturating_sub(running));
+        let mut started = self.files.start_reads(FILE_READS_MAX, devices, retired, timer);
+        started.extend(self.programs.start_reads(PROGRAM_READS_MAX, devices, retired, timer));
+        started
+    }
+}
+
+impl Lane {
+    /// Starts the reads that are due, the longest overdue first.
+    fn start_reads(
+        &mut self,
+        reads_max: usize,
+        devices: &mut Devices,
+        retired: &BTreeSet<String>,
+        timer: &mut Deadlines,
+    ) -> Vec<String> {
+        self.running.retain(|name| {
+            let since = devices.get(name).and_then(|it| it.sensor.as_ref()?.reading_since);
+            since.is_some_and(|since| !timer.is_due(since + SLOW_READ_TIME))
+        });
 
         let mut started = Vec::new();
-        for (name, sensor) in due {
+        while self.running.len() < reads_max
+            && let Some((_, name)) = self.waiting.pop_first()
+        {
+            // The end of the retirement wakes the sensor, which then waits again.
+            if retired.contains(&name) {
+                continue;
+            }
+            let Some(sensor) = &mut devices[&name].sensor else { continue };
             sensor.reading_since = Some(timer.now());
             sensor.next_read_at = timer.now() + sensor.spec.interval;
-            started.push(name.clone());
+            self.running.push(name.clone());
+            started.push(name);
         }
         started
     }

@@ -65,7 +65,7 @@ impl Devices {
     /// Returns the virtual switches whose trust has changed.
     pub(crate) fn update_trust(&mut self, has_synced: bool, bugs: Bugs) -> Vec<String> {
         let mut changed = Vec::new();
-        for (name, device) in self.iter_mut() {
+        for (name, device, _) in self.visit() {
             let trust = device.next_trust(has_synced, bugs);
             let previous = mem::replace(&mut device.status.trust, trust);
             if trust == previous {
@@ -83,7 +83,7 @@ impl Devices {
     /// Returns whether any virtual switch has become provisional, or has ceased to be.
     pub(crate) fn update_provisional(&mut self) -> bool {
         let mut has_changed = false;
-        for device in self.values_mut() {
+        for (_, device, _) in self.visit() {
             has_changed |= device.update_provisional();
         }
         has_changed

@@ -17,7 +17,7 @@ const CLEAR_INTERVAL: Duration = Duration::from_secs(600);
 /// Whether each output is left on. The record of an output that is not listed stays as it is.
 pub type LeftOnOutputs = BTreeMap<String, bool>;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LeftOn {
     /// `None`: nothing is known about the hardware.
     recorded: Option<bool>,

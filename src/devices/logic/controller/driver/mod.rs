@@ -20,7 +20,7 @@ pub(crate) const LINE_RETRY: Backoff =
 const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The level that failed last, and when to try it again.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Retry {
     level: Level,
     at: Duration,
@@ -38,7 +38,7 @@ enum Startup {
     Finished,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct DriverState {
     is_program: bool,
     /// The last level that was set successfully.

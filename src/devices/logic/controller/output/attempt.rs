@@ -36,7 +36,7 @@ pub(crate) enum Waiter {
 }
 
 /// A command that the hardware has not confirmed yet.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Attempt {
     action: Action,
     cause: Cause,
@@ -45,7 +45,7 @@ pub(super) struct Attempt {
 }
 
 /// The clients of attempts that have ended.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Replies {
     /// The clients that wait for the end of a pulse.
     pulse_waiters: Vec<Waiter>,
@@ -247,6 +247,10 @@ impl Output {
         {
             self.abort_attempt(Failure::Driver(error.clone()));
         }
+    }
+
+    pub(super) fn attempt_started_at(&self) -> Option<Duration> {
+        self.attempt.as_ref().map(|attempt| attempt.started_at)
     }
 
     pub(super) fn attempted_action(&self) -> Option<Action> {

@@ -26,7 +26,7 @@ use crate::{Action, Level};
 /// An output of a group, and its name.
 pub(super) type Member<'a> = (&'a str, &'a mut Output);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct GroupOverride {
     pub(super) action: Action,
     pub(super) cause: Cause,
@@ -59,7 +59,7 @@ impl GroupOverride {
 }
 
 /// What an output is waiting for.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Wait {
     /// The output that has received the command.
     pub(super) output: String,
@@ -68,7 +68,7 @@ pub(super) struct Wait {
 }
 
 /// One output's part in the override of its group.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct GroupState {
     /// The override of a command for this output.
     command: Option<GroupOverride>,
@@ -143,10 +143,10 @@ impl Output {
     }
 
     /// A command overrides the group while it is still an attempt, or it would never be confirmed.
-    fn group_override(&self, now: Duration) -> Option<GroupOverride> {
+    fn group_override(&self) -> Option<GroupOverride> {
         match self.attempted_action().zip(self.attempted()) {
             Some((action, (level, cause))) if level.is_on() && !self.is_own_rule(cause) => {
-                Some(GroupOverride::new(now, action, cause))
+                Some(GroupOverride::new(self.attempt_started_at()?, action, cause))
             }
             _ => self.interlock.group.command.clone(),
         }
@@ -163,7 +163,7 @@ pub(super) fn enforce(group: &mut [Member], timer: &mut Deadlines) {
 
     let wait = group
         .iter()
-        .filter_map(|(name, output)| Some((*name, output, output.group_override(timer.now())?)))
+        .filter_map(|(name, output)| Some((*name, output, output.group_override()?)))
         .max_by_key(|(name, output, _)| (commanded == Some(*name), output.interlock.requested_at()))
         .map(|(name, _, command)| Wait {
             output: name.to_owned(),

@@ -20,7 +20,7 @@ use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::{EffectError, Failure};
 
 /// What one output knows about its interlock.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct InterlockState {
     /// When the output was asked to switch on. `None` if it is off or only catches up. In an
     /// interlock, the newest request wins.

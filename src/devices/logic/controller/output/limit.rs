@@ -14,7 +14,7 @@ use crate::controller::common::{Cause, Deadlines, Note};
 use crate::controller::conditions::{ConditionList, Owner, Readings, Truth};
 use crate::{DeviceName, Failure, Limit, Outcome, Trust};
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LimitState {
     /// The value of the key `limit`. `None`: the output has no limit.
     text: Option<String>,

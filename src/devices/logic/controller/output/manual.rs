@@ -32,7 +32,7 @@ use crate::{Action, Failure, Level};
 /// Added before rounding down to seconds, so that a restart never shortens `off for`.
 const ROUND_UP: Duration = Duration::from_millis(999);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Override {
     /// A plain, timed or kept level. A pulse is a timed "on".
     action: Action,
@@ -114,7 +114,7 @@ impl Override {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Manual {
     /// The level while neither an override nor a rule wants a level.
     base: Demand,

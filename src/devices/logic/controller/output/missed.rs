@@ -45,7 +45,7 @@ pub enum MissReason {
 }
 
 /// A rule that has windows or is paused.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct WatchedRule {
     part: KeyPart,
     /// The windows of each condition on the time of day.
@@ -76,7 +76,7 @@ impl WatchedRule {
     }
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct WindowWatch {
     rules: Vec<WatchedRule>,
     /// The version of the clock from which `is_open` and the two times were computed.

@@ -55,7 +55,7 @@ use crate::controller::driver::DriverState;
 use crate::controller::rules::RuleSet;
 use crate::{Action, DeviceName, KeyPart, Level, OutputRules, Priority};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Output {
     /// The settings in the config file.
     settings: OutputRules,

@@ -84,7 +84,7 @@ enum Phase {
 }
 
 /// The count and the hold of one output.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct RestartState {
     phase: Phase,
     count: u32,
@@ -127,10 +127,8 @@ impl RestartState {
             _ => {}
         }
 
-        if timer.now() >= self.stable_at {
+        if timer.is_due(self.stable_at) {
             *self = RestartState::default();
-        } else if self.count > 0 {
-            timer.wake_at(self.stable_at);
         }
     }
 

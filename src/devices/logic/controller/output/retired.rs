@@ -21,7 +21,7 @@ use crate::controller::saved::SavedState;
 use crate::{Failure, Interlock, Level, Outcome, OutputRules};
 
 /// The state of an output during its retirement.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct RetiredOutput {
     /// The safe level according to the old definition.
     pub(super) level: Level,

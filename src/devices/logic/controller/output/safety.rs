@@ -24,7 +24,7 @@ enum FailsafeState {
     Active,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Safety {
     failsafe: FailsafeState,
     /// The time of the last command or press. The failsafe waits while a person is in control.

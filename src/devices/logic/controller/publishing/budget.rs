@@ -12,9 +12,6 @@ use crate::controller::common::Deadlines;
 
 const DAY_S: f64 = 86_400.0;
 
-/// Avoids ever shorter waits as a debt approaches its limit.
-const WAIT_MIN: Duration = Duration::from_millis(100);
-
 /// Who pays for a write.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Account {
@@ -28,7 +25,8 @@ pub(super) struct WriteBudget {
     bytes_per_s: f64,
     burst_bytes: f64,
     debts: BTreeMap<Account, f64>,
-    repaid_at: Duration,
+    /// In whole seconds, which avoids ever shorter waits as a debt approaches its limit.
+    repaid_at_s: u64,
 }
 
 impl WriteBudget {
@@ -37,7 +35,7 @@ impl WriteBudget {
             bytes_per_s: bytes_per_day.max(1) as f64 / DAY_S,
             burst_bytes: burst_bytes as f64,
             debts: BTreeMap::new(),
-            repaid_at: Duration::ZERO,
+            repaid_at_s: 0,
         }
     }
 
@@ -61,7 +59,7 @@ impl WriteBudget {
         // The excess falls fastest if this device is the only debtor, because its debt counts
         // twice.
         let wait_s = excess / (2.0 * self.bytes_per_s);
-        now + Duration::from_secs_f64(wait_s.min(DAY_S)).max(WAIT_MIN)
+        Duration::from_secs(self.repaid_at_s + wait_s.min(DAY_S) as u64 + 1)
     }
 
     pub(super) fn spend(&mut self, now: Duration, account: &Account, bytes: u64) {
@@ -71,8 +69,9 @@ impl WriteBudget {
 
     /// Divides the bytes that have accrued since the last call equally among the debtors.
     fn repay(&mut self, now: Duration) {
-        let mut remaining = now.saturating_sub(self.repaid_at).as_secs_f64() * self.bytes_per_s;
-        self.repaid_at = now;
+        let mut remaining =
+            now.as_secs().saturating_sub(self.repaid_at_s) as f64 * self.bytes_per_s;
+        self.repaid_at_s = now.as_secs();
 
         while remaining > 0.0 && !self.debts.is_empty() {
             let share = remaining / self.debts.len() as f64;

@@ -21,7 +21,7 @@ impl ReportPublisher {
         board: BoardView,
         timer: &mut Deadlines,
     ) -> Option<Effect> {
-        if !board.link.is_current() || devices.is_empty() {
+        if !board.link.is_current() || devices.is_empty() || !timer.is_due(self.lease_due?) {
             return None;
         }
 
@@ -31,8 +31,11 @@ impl ReportPublisher {
                 board.link.is_watching() && !self.has_stale_report(lease, devices, board)
             }
         };
-        let is_due = is_allowed && timer.take_due(&mut self.lease_due);
-        is_due.then_some(Effect::Lease(self.lease))
+        if !is_allowed {
+            return None;
+        }
+        self.lease_due = None;
+        Some(Effect::Lease(self.lease))
     }
 
     /// Tells whether this lease holds a report that the board has failed to replace or delete.

@@ -18,6 +18,7 @@ mod lease;
 mod stale_keys;
 mod throttle;
 
+use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Backoff, Bytes, Error, LeaseId, ReservePurpose, TxnOp, TxnRequest, txn};
@@ -56,6 +57,15 @@ pub(crate) struct ReportPublisher {
     stale_keys: StaleKeys,
     retry_at: Duration,
     backoff: Backoff,
+    terms: WriteTerms,
+}
+
+/// What decides for all devices whether their reports are written.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct WriteTerms {
+    may_write: bool,
+    reserve: Option<ReservePurpose>,
+    lease: Option<LeaseId>,
 }
 
 impl ReportPublisher {
@@ -73,6 +83,7 @@ impl ReportPublisher {
             stale_keys: StaleKeys::default(),
             retry_at: Duration::ZERO,
             backoff: WRITE_RETRY,
+            terms: WriteTerms::default(),
         }
     }
 
@@ -90,12 +101,19 @@ impl ReportPublisher {
     ) -> Option<Effect> {
         // Without its reports, a board in the list would appear to be offline.
         let awaits_lease = !devices.is_empty() && self.lease.is_none() && !board.link.has_alarm();
-        if !board.link.is_connected() || awaits_lease || !timer.is_due(self.retry_at) {
+        let may_write = board.link.is_connected() && !awaits_lease && timer.is_due(self.retry_at);
+        let reserve = next_reserve(devices, board.link);
+
+        // A report that these have held back has no timer.
+        let terms = WriteTerms { may_write, reserve, lease: self.lease };
+        if mem::replace(&mut self.terms, terms) != terms {
+            devices.wake_all();
+        }
+        if !may_write {
             return None;
         }
 
-        let reserve = next_reserve(devices, board.link);
-        let reports = self.due_reports(reserve, devices, board, timer);
+        let reports = self.due_reports(reserve, devices, board);
         let ops = self.next_ops(&reports, devices, guards, board, timer);
         if ops.is_empty() {
             return None;
@@ -113,12 +131,11 @@ impl ReportPublisher {
         reserve: Option<ReservePurpose>,
         devices: &mut Devices,
         board: BoardView,
-        timer: &mut Deadlines,
     ) -> Vec<DueReport> {
         let is_for_results = reserve == Some(ReservePurpose::CommandResult);
         let mut reports = Vec::new();
 
-        for (name, device) in devices.iter_mut() {
+        for (name, device, timer) in devices.visit() {
             let must_yield = is_for_results && !device.has_waiting_client();
             let stays_masked = device.needs_mask(board.link.has_alarm(), self.lease)
                 && device.is_mask_published(board.keys.device(name));
@@ -190,8 +207,8 @@ impl ReportPublisher {
             self.reschedule_lease(now);
         }
 
-        for (name, device) in devices.iter_mut() {
-            if names.contains(name) {
+        for name in names {
+            if let Some(device) = devices.get_mut(name) {
                 device.write_failed();
             }
         }

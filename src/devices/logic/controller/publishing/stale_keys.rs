@@ -27,6 +27,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct StaleKeys {
     queued: BTreeSet<Bytes>,
+    /// The last search has found orphaned reports.
+    has_orphans: bool,
     retry_at: Duration,
 }
 
@@ -114,7 +116,12 @@ impl ReportPublisher {
         board: BoardView,
         timer: &mut Deadlines,
     ) {
+        if !self.stale_keys.has_orphans && !devices.are_all_awake() {
+            return;
+        }
+
         let orphans = self.orphaned_reports(devices, board);
+        self.stale_keys.has_orphans = !orphans.is_empty();
         if orphans.is_empty() || !timer.is_due(self.stale_keys.retry_at) {
             return;
         }

@@ -89,6 +89,7 @@ impl Controller {
         self.config.devices = new.devices;
         new.renamed.retain(|old, name| retired.contains(old) && incoming.contains_key(name));
 
+        self.devices.wake_all();
         let interlocks = self.devices.interlocks().releases(&retired);
         let mut predecessors = self.take_devices(&retired, &new.renamed);
         let lost_inputs = lost_inputs(&predecessors, &incoming);

@@ -25,7 +25,7 @@ pub(crate) struct RuleChange {
     pub(crate) origin: Origin,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 enum Runner {
     /// A wire acts on each edge of its input. `legacy` explains why.
     Wire(WireRunner),
@@ -33,7 +33,7 @@ enum Runner {
     Rule(RuleRunner),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RunningAutomation {
     form: Form,
     conditions: ConditionList,

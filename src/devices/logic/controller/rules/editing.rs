@@ -15,7 +15,7 @@ use crate::controller::saved::SavedState;
 use crate::{Automation, DeviceName, Form, KeyPart};
 
 /// How the rules have been edited since the last poll.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Edits {
     /// A client has changed rules or the mode.
     pub(crate) is_edited: bool,

@@ -37,7 +37,7 @@ use crate::{DeviceName, KeyPart, Level, Trust};
 /// warm room would stay on, because its rule would never change.
 pub(crate) const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RuleSet {
     /// The automations that are valid and not paused, by their key. They are boxed, because half
     /// of the slots in the map are empty.

@@ -16,7 +16,7 @@ const ONE_DAY: Window =
     Window { from: TimeOfDay::Clock(0), to: TimeOfDay::Clock(86_399), days: Days::ALL };
 
 /// The result of a rule's last poll, for the report.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Progress {
     /// `None`: the inputs have not been read yet.
     pub(crate) wants: Option<Level>,
@@ -27,7 +27,7 @@ pub(crate) struct Progress {
 
 /// A [`Rule`] without its conditions, which its [`ConditionList`] owns. A named rule has none of
 /// the flags, which `legacy::translate` sets.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct RuleSettings {
     pub(super) options: RuleOptions,
     pub(super) min_on: Duration,
@@ -55,7 +55,7 @@ impl RuleSettings {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct RuleRunner {
     settings: RuleSettings,
     /// The Unix time at which the first condition's windows change next.

@@ -1,13 +1,13 @@
 //! Saves the counts of restarts, which `output::restart_loop` defines.
 
 use crate::EffectError;
-use crate::controller::common::Deadlines;
 use crate::controller::device::Devices;
 use crate::controller::interface::Effect;
 use crate::controller::output::{RestartCounts, Restarts};
 
 /// Tracks the writes of the counts, of which one runs at a time.
 pub(crate) struct RestartRecord {
+    counts: RestartCounts,
     /// The counts of the latest write. A failed write is not repeated.
     written: RestartCounts,
     is_busy: bool,
@@ -15,33 +15,33 @@ pub(crate) struct RestartRecord {
 
 impl RestartRecord {
     pub(crate) fn new(restarts: &Restarts) -> RestartRecord {
-        RestartRecord { written: restarts.counts.clone(), is_busy: false }
+        let written = restarts.counts.clone();
+        RestartRecord { counts: RestartCounts::new(), written, is_busy: false }
     }
 
     /// Ends holds, counts the outputs that are leaving their safe level, and saves the counts.
-    pub(crate) fn poll(
-        &mut self,
-        devices: &mut Devices,
-        is_stopping: bool,
-        timer: &mut Deadlines,
-    ) -> Option<Effect> {
-        let mut counts = RestartCounts::new();
-        for (name, device) in devices.iter_mut() {
+    pub(crate) fn poll(&mut self, devices: &mut Devices, is_stopping: bool) -> Option<Effect> {
+        if devices.are_all_awake() {
+            self.counts.clear();
+        }
+        for (name, device, timer) in devices.visit() {
             let is_virtual = device.spec().is_virtual();
             let Some(output) = device.output_mut() else { continue };
             if !is_stopping {
                 output.poll_restarts(is_virtual, timer);
             }
-            if output.restart_count() > 0 {
-                counts.insert(name.clone(), output.restart_count());
-            }
+            match output.restart_count() {
+                0 => self.counts.remove(name),
+                count => self.counts.insert(name.clone(), count),
+            };
         }
 
-        if self.is_busy || counts == self.written {
+        if self.is_busy || self.counts == self.written {
             return None;
         }
-        *self = RestartRecord { written: counts.clone(), is_busy: true };
-        Some(Effect::SaveRestarts(counts))
+        self.written.clone_from(&self.counts);
+        self.is_busy = true;
+        Some(Effect::SaveRestarts(self.counts.clone()))
     }
 
     /// The result of `Effect::SaveRestarts`.

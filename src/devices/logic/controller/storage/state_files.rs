@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::EffectError;
-use crate::controller::common::Deadlines;
+use crate::controller::common::{Changes, Cursor, Deadlines};
 use crate::controller::device::{Device, Devices};
 use crate::controller::driver::LeftOnOutputs;
 use crate::controller::interface::{BoardView, Effect};
@@ -50,6 +50,8 @@ pub(crate) struct StateFiles {
     stamp: Stamp,
     /// What the durable file holds.
     durable: Versions,
+    /// What it should hold. See `belongs_in_durable_file`.
+    wanted: SavedOutputs,
     /// The durable file is damaged. It must be replaced, or each reboot would discard the levels.
     is_lost: bool,
     /// The counts of counters that are not in the config at present.
@@ -57,6 +59,8 @@ pub(crate) struct StateFiles {
     running: Option<RunningSave>,
     /// The file that is never synced is out of date.
     is_dirty: bool,
+    /// The changes that it has.
+    cursor: Cursor,
     /// A client waits for the durable file.
     is_required: bool,
     /// When an output's state last changed while the cluster and the durable file had all earlier
@@ -112,6 +116,10 @@ impl StateFiles {
         self.is_required = true;
     }
 
+    pub(crate) fn durable_names(&self) -> impl Iterator<Item = &String> {
+        self.durable.keys()
+    }
+
     pub(crate) fn durable_version(&self, name: &str) -> u64 {
         self.durable.get(name).copied().unwrap_or(0)
     }
@@ -135,9 +143,9 @@ impl StateFiles {
     }
 
     /// Requests a save if a program has left its output on, or no longer has.
-    pub(crate) fn poll_left_on(&mut self, devices: &mut Devices, timer: &mut Deadlines) {
-        for output in devices.outputs_mut() {
-            if output.update_left_on(timer) {
+    pub(crate) fn poll_left_on(&mut self, devices: &mut Devices) {
+        for (_, device, timer) in devices.visit() {
+            if device.output_mut().is_some_and(|output| output.update_left_on(timer)) {
                 self.save_promptly(timer.now());
             }
         }
@@ -173,6 +181,7 @@ impl StateFiles {
         timer: &mut Deadlines,
         spend_budget: impl FnOnce(&mut Deadlines) -> bool,
     ) -> Option<Effect> {
+        self.update_wanted(devices, board);
         if self.is_busy() {
             return None;
         }
@@ -190,42 +199,61 @@ impl StateFiles {
         self.is_dirty = false;
         self.not_before = timer.now() + SAVE_INTERVAL;
 
-        let all = self.current_states(devices);
-        Some(Effect::Save { all, durable, left_on: left_on_outputs(devices) })
+        let changes = self.take_changes(devices);
+        let left_on = left_on_outputs(devices, changes.entries.keys());
+        Some(Effect::Save { changes, durable, left_on })
     }
 
-    /// The state of all outputs and counters, including pulses that have not been published.
-    fn current_states(&self, devices: &Devices) -> SavedOutputs {
-        let mut states = self.absent_counters.clone();
-        for (name, device) in devices.iter().filter(|(_, device)| device.is_persistent()) {
-            let state = device.current_count().unwrap_or_else(|| device.saved().clone());
-            states.insert(name.clone(), state);
-        }
-        states
-    }
+    /// The new states of outputs and counters, including pulses that have not been published.
+    fn take_changes(&mut self, devices: &Devices) -> Changes<SavedState> {
+        let mut changes = devices.changes(&mut self.cursor, |device| {
+            let state = || device.current_count().unwrap_or_else(|| device.saved().clone());
+            device.is_persistent().then(state)
+        });
 
-    /// The unreplicated state of counters and of outputs that resume their level, and all set
-    /// points.
-    fn unreplicated_states(&self, devices: &Devices, board: BoardView) -> SavedOutputs {
-        let mut states = self.absent_counters.clone();
-        states.retain(|name, saved| saved.version > board.keys.device(name).saved_version());
-
-        for (name, device) in devices.iter() {
-            let is_restored = devices.resumes_level(name) || device.is_counter();
-            let is_unreplicated = device.saved().version > board.keys.device(name).saved_version();
-            // Until the cluster has been read, an entry of the file must stay in it.
-            let must_stay = !board.link.has_synced() && self.durable.contains_key(name);
-
-            // The next definition of a retired output may resume its level, and this board's store
-            // may lack the latest writes after a power cut.
-            let is_retired = device.output().is_some_and(Output::is_retired);
-
-            let has_set_point = device.saved().value.is_some();
-            if is_retired || has_set_point || (is_restored && (is_unreplicated || must_stay)) {
-                states.insert(name.clone(), device.saved().clone());
+        if changes.is_complete {
+            for (name, count) in &self.absent_counters {
+                changes.entries.entry(name.clone()).or_insert_with(|| count.clone());
             }
         }
-        states
+        changes
+    }
+
+    fn update_wanted(&mut self, devices: &Devices, board: BoardView) {
+        if devices.are_all_awake() {
+            self.wanted.clear();
+        }
+        for (name, device) in devices.awake() {
+            if self.belongs_in_durable_file(device, board) {
+                self.wanted.insert(name.clone(), device.saved().clone());
+            } else {
+                self.wanted.remove(name);
+            }
+        }
+
+        for (name, count) in &self.absent_counters {
+            if count.version > board.keys.device(name).saved_version() {
+                self.wanted.entry(name.clone()).or_insert_with(|| count.clone());
+            }
+        }
+    }
+
+    /// The file has the unreplicated state of counters and of outputs that resume their level, and
+    /// all set points.
+    fn belongs_in_durable_file(&self, device: &Device, board: BoardView) -> bool {
+        let name = &device.name().name;
+        let resumes_level = device.output().is_some_and(|it| it.settings().resumes_level());
+        let is_restored = resumes_level || device.is_counter();
+        let is_unreplicated = device.saved().version > board.keys.device(name).saved_version();
+        // Until the cluster has been read, an entry of the file must stay in it.
+        let must_stay = !board.link.has_synced() && self.durable.contains_key(name);
+
+        // The next definition of a retired output may resume its level, and this board's store
+        // may lack the latest writes after a power cut.
+        let is_retired = device.output().is_some_and(Output::is_retired);
+
+        let has_set_point = device.saved().value.is_some();
+        is_retired || has_set_point || (is_restored && (is_unreplicated || must_stay))
     }
 
     /// Returns the new content of the durable file, if it must be written now. The file holds only
@@ -247,22 +275,22 @@ impl StateFiles {
             return None;
         }
 
-        let unreplicated = self.unreplicated_states(devices, board);
-        // All of these devices are holding back their reports, as an output does while a pigpio
-        // client blinks it.
-        let mut others = unreplicated.iter().filter(|(_, saved)| saved.value.is_none());
-        let is_all_replicated = others.clone().next().is_none();
-        let is_blinking =
-            others.all(|(name, _)| devices.get(name).is_some_and(|it| it.outbox().is_held(timer)));
-
         let is_required = std::mem::take(&mut self.is_required);
-        if versions(&unreplicated) == self.durable && !self.is_lost {
+        let wanted_versions = self.wanted.iter().map(|(name, saved)| (name, &saved.version));
+        if wanted_versions.eq(&self.durable) && !self.is_lost {
             self.changed_at = None;
             return None;
         }
         if !is_required && self.failed_at.is_some_and(|at| !timer.is_due(at + RETRY_INTERVAL)) {
             return None;
         }
+
+        // All of these devices are holding back their reports, as an output does while a pigpio
+        // client blinks it.
+        let mut others = self.wanted.iter().filter(|(_, saved)| saved.value.is_none());
+        let is_all_replicated = others.clone().next().is_none();
+        let is_blinking =
+            others.all(|(name, _)| devices.get(name).is_some_and(|it| it.outbox().is_held(timer)));
 
         // On a current board, only the write budget holds changes back. Writing them to the file
         // instead would defeat the budget.
@@ -276,7 +304,7 @@ impl StateFiles {
         }
 
         self.changed_at = None;
-        Some(unreplicated)
+        Some(self.wanted.clone())
     }
 
     /// `Effect::Save` has finished. An error refers to the durable file.
@@ -304,9 +332,11 @@ fn versions(outputs: &SavedOutputs) -> Versions {
     outputs.iter().map(|(name, saved)| (name.clone(), saved.version)).collect()
 }
 
-fn left_on_outputs(devices: &Devices) -> LeftOnOutputs {
-    devices
-        .iter()
-        .filter_map(|(name, device)| Some((name.clone(), device.output()?.driver().left_on()?)))
+fn left_on_outputs<'a>(
+    devices: &Devices,
+    names: impl Iterator<Item = &'a String>,
+) -> LeftOnOutputs {
+    names
+        .filter_map(|name| Some((name.clone(), devices.output(name)?.driver().left_on()?)))
         .collect()
 }

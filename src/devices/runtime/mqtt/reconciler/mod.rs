@@ -162,7 +162,7 @@ impl Reconciler {
             }
         }
 
-        ChangeSet { devices, boards }
+        ChangeSet { devices, boards, has_edits: true }
     }
 
     /// Returns the messages to send for the changed devices and boards.
@@ -195,7 +195,9 @@ impl Reconciler {
             }
         }
 
-        self.assign_identifiers();
+        if !boards_with_new_specs.is_empty() {
+            self.assign_identifiers();
+        }
         for board in &affected_boards {
             self.put_board(registry, board, boards_with_new_specs.contains(board));
         }
@@ -291,8 +293,8 @@ impl Reconciler {
     /// device was added, changed or removed. A board without devices loses its availability topic
     /// only in that case. A board with devices always gets a config if the broker has none.
     fn put_board(&mut self, registry: &DeviceRegistry, board: &str, has_new_spec: bool) {
-        let devices = self.boards.get(board).cloned().unwrap_or_default();
-        if devices.is_empty() {
+        let has_devices = self.boards.get(board).is_some_and(|devices| !devices.is_empty());
+        if !has_devices {
             self.boards.remove(board);
             // No device was removed, so the board's devices are merely unknown. Leave its topics
             // alone.
@@ -304,12 +306,13 @@ impl Reconciler {
         // The devices of this server's own board are known without the cluster.
         let replaces_config = has_new_spec && (self.is_complete || registry.is_local(board));
         let topic = discovery::topic(&self.ids, board);
-        let lacks_config = !self.configs.contains_key(&topic) && !devices.is_empty();
+        let lacks_config = !self.configs.contains_key(&topic) && has_devices;
         if lacks_config || replaces_config {
+            let devices = self.boards.get(board).cloned().unwrap_or_default();
             self.put_config(&topic, board, &devices);
         }
 
-        let available = if devices.is_empty() {
+        let available = if !has_devices {
             ""
         } else if registry.is_online(board) {
             ONLINE

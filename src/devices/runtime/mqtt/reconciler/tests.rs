@@ -5,6 +5,7 @@
 use std::slice;
 
 use solder_base::types::Revision;
+use solder_device_logic::controller::Changes;
 use solder_device_logic::{KeyPart, ListedDevice, ListedLine, Report};
 
 use super::*;
@@ -229,9 +230,9 @@ fn a_board_that_is_cut_off_announces_its_own_devices() {
         let report = Report::parse(br#"{"state":"off","direction":"output","line":"line"}"#)
             .expect("a report");
         let mut registry = DeviceRegistry::new(Some("kitchen"));
-        registry.set_local_reports(
+        registry.set_local_reports(Changes::complete(
             names.iter().map(|name| ((*name).to_owned(), report.clone())).collect(),
-        );
+        ));
         registry.set_cut_off(true);
         registry
     };

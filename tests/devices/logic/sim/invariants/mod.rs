@@ -31,6 +31,8 @@ use crate::priorities::Row;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Invariant {
     NoPanic,
+    /// After each step, visiting all devices gives the same result as visiting the affected ones.
+    VisitsSuffice,
 
     // Deadlines. They apply while the process runs.
     /// `on for 5s` ends on time, and a restart does not extend it.

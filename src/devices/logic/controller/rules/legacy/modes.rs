@@ -13,7 +13,7 @@ use crate::controller::rules::{RuleChange, RuleSet, RunningAutomation, StoredAut
 use crate::{Combine, KeyPart, Level};
 
 /// What a `RuleSet` must remember only for the older forms.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LegacyState {
     pub(super) combine: Combine,
     /// A rule is paused or invalid. Under `all`, it counts as "off".

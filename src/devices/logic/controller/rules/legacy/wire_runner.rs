@@ -41,7 +41,7 @@ pub(crate) enum WireRequest {
 type Change = (Level, Origin);
 
 /// The running state of one wire.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct WireRunner {
     wire: Wire,
     /// What the wire wanted last. This is saved, so that a change during an outage is noticed.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use solder_base::types::Bytes;
 
 use crate::controller::common::Deadlines;
-use crate::controller::device::{Device, OffUpdate};
+use crate::controller::device::{Device, Devices, OffUpdate};
 use crate::controller::interface::{Config, Effect};
 use crate::controller::saved::{Guard, Guards, Stamp};
 use crate::{DeviceName, EffectError, KeyPart, rename_in_conditions};
@@ -29,6 +29,8 @@ pub(crate) struct GuardFile {
     write_back_at: Duration,
     /// The content of the file. `None`: it is damaged.
     stored: Option<Guards>,
+    /// `wanted` may differ from `stored`.
+    may_differ: bool,
     /// The content that is being written.
     running: Option<Guards>,
     /// Set while the last write has failed.
@@ -118,12 +120,19 @@ impl GuardFile {
         let is_changing = self.running.as_ref().is_some_and(|guards| guards.get(name) != wanted);
         if self.stored(name) == wanted && !is_changing {
             device.mark_off_saved();
+        } else {
+            self.may_differ = true;
         }
     }
 
     /// Starts to write the file if it is out of date.
-    pub(crate) fn poll(&mut self, timer: &mut Deadlines) -> Option<Effect> {
-        if self.is_busy() || self.stored.as_ref() == Some(&self.wanted) {
+    pub(crate) fn poll(&mut self, devices: &Devices, timer: &mut Deadlines) -> Option<Effect> {
+        self.may_differ |= devices.are_all_awake();
+        if self.is_busy() || !self.may_differ {
+            return None;
+        }
+        if self.stored.as_ref() == Some(&self.wanted) {
+            self.may_differ = false;
             return None;
         }
 
@@ -136,8 +145,14 @@ impl GuardFile {
     }
 
     /// The result of `Effect::SaveGuards`.
-    pub(crate) fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
+    pub(crate) fn saved(
+        &mut self,
+        now: Duration,
+        result: Result<(), EffectError>,
+        devices: &mut Devices,
+    ) {
         let Some(written) = self.running.take() else { return };
+        devices.wake_if(|it| written.get(&it.name().name) != self.stored(&it.name().name));
 
         match result {
             Ok(()) => {

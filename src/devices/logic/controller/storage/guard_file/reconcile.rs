@@ -101,6 +101,10 @@ impl GuardFile {
     /// It stays even when the cluster has that too, because a power cut can return this board's own
     /// store to a state that still has the override. The board must have synced.
     pub(crate) fn prune(&mut self, devices: &Devices, keys: &KeyCache) {
+        if !self.may_differ && !devices.are_all_awake() {
+            return;
+        }
+
         self.wanted.retain(|name, guard| {
             if devices.get(name).is_some_and(|device| device.output().is_some()) {
                 return guard.limit.is_some() || guard.off.is_some() || guard.version != NO_VERSION;
