@@ -303,6 +303,23 @@ impl AuthState {
         Ok(true)
     }
 
+    /// Returns whether this differs from `old` only by added users, roles and permissions.
+    pub fn only_adds_to(&self, old: &AuthState) -> bool {
+        let has_user = |(name, old): (&String, &User)| {
+            self.users.get(name).is_some_and(|new| {
+                (&new.password, new.since) == (&old.password, old.since)
+                    && new.roles.is_superset(&old.roles)
+            })
+        };
+        let has_role = |(name, old): (&String, &Vec<Permission>)| {
+            self.roles.get(name).is_some_and(|new| old.iter().all(|it| new.contains(it)))
+        };
+
+        (self.is_enabled, self.since) == (old.is_enabled, old.since)
+            && old.users.iter().all(has_user)
+            && old.roles.iter().all(has_role)
+    }
+
     /// Returns whether the user has the root role.
     pub fn is_root(&self, user: &str) -> bool {
         self.users.get(user).is_some_and(|user| user.roles.contains(ROOT))
@@ -436,6 +453,43 @@ mod tests {
         assert_eq!(AuthState::decode(&bytes), Ok(state));
         assert_eq!(AuthState::decode_header(&bytes), Ok((false, 4)));
         assert_eq!(AuthState::decode(b"\x02"), Err(DecodeError::Version(2)));
+    }
+
+    #[test]
+    fn tells_additions_from_changes_that_may_withdraw_something() {
+        let role = |name: &str| AuthChange::AddRole { name: name.into() };
+        let old = state(&[
+            user("a"),
+            user(ROOT),
+            grant(ROOT, ROOT),
+            role("r"),
+            role("s"),
+            grant("a", "r"),
+            permission("k", "", true, true),
+        ]);
+
+        for (change, only_adds) in [
+            (user("b"), true),
+            (role("t"), true),
+            (grant("a", "s"), true),
+            (permission("l", "", true, false), true),
+            (permission("k", "", true, false), false),
+            (AuthChange::Enable, false),
+            (AuthChange::DeleteUser { name: "a".into() }, false),
+            (AuthChange::DeleteRole { name: "r".into() }, false),
+            (AuthChange::RevokeRole { user: "a".into(), role: "r".into() }, false),
+            (AuthChange::RevokePermission { role: "r".into(), range: range("k", "") }, false),
+        ] {
+            let mut new = old.clone();
+            assert_eq!(new.apply(&change), Ok(true));
+            assert_eq!(new.only_adds_to(&old), only_adds, "{change:?}");
+        }
+
+        let mut replaced = old.clone();
+        for change in [AuthChange::DeleteUser { name: "a".into() }, user("a"), grant("a", "r")] {
+            assert_eq!(replaced.apply(&change), Ok(true));
+        }
+        assert!(!replaced.only_adds_to(&old), "the old user's tokens have ended");
     }
 
     #[test]

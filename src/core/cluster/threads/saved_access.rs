@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
-use solder_base::types::{Bytes, ClusterId, EntryId, Membership, NodeId, USERS_ROW};
+use solder_base::types::{AuthState, Bytes, ClusterId, EntryId, Membership, NodeId, USERS_ROW};
 use solder_mvcc::store::{Store, StoreOutline};
 
 use super::token_feed::TokenRow;
@@ -27,6 +27,11 @@ use crate::board::record::{ACCESS, RememberedFile};
 /// Each member beyond this number delays a save by a second. The joins of a hundred boards then
 /// cost each board a few writes instead of hundreds.
 const SMALL_CLUSTER: usize = 5;
+
+/// Likewise, each further block of a large file delays a save, so that added users share it.
+const BLOCK_BYTES: usize = 4096;
+const DELAY_PER_BLOCK: Duration = Duration::from_secs(5);
+const SIZE_DELAY_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AccessRules {
@@ -76,12 +81,21 @@ impl AccessRules {
             && self.tokens == other.tokens
     }
 
+    fn has_all_users_of(&self, old: &AccessRules) -> bool {
+        let decode = |rules: &AccessRules| match rules.users() {
+            Some((_, row)) => AuthState::decode(row).ok(),
+            None => Some(AuthState::default()),
+        };
+        self.users() == old.users()
+            || decode(self).zip(decode(old)).is_some_and(|(new, old)| new.only_adds_to(&old))
+    }
+
     fn may_allow_less_than(&self, old: &AccessRules) -> bool {
         let is_kept = |token: &TokenRow| {
             let position = self.tokens.binary_search_by(|new| new.name.cmp(&token.name));
             position.is_ok_and(|position| self.tokens[position] == *token)
         };
-        self.users() != old.users()
+        !self.has_all_users_of(old)
             || self.membership.removed != old.membership.removed
             || !old.tokens.iter().all(is_kept)
     }
@@ -132,17 +146,20 @@ impl SavedAccess {
         let is_urgent = old.as_ref().is_some_and(|old| new.may_allow_less_than(old));
         let has_same_voters =
             old.as_ref().is_some_and(|old| old.membership.voters == new.membership.voters);
-        let delay_s = new.membership.members().skip(SMALL_CLUSTER).count() as u64;
+        let members_delay =
+            Duration::from_secs(new.membership.members().skip(SMALL_CLUSTER).count() as u64);
 
         // Unchanged rules keep their entry, so that the file is only verified.
         let rules = self.rules.insert(old.filter(|old| old.has_same_content(&new)).unwrap_or(new));
         let bytes = postcard::to_allocvec(rules).expect("the rules can be encoded");
-        self.file.set(&BASE64_STANDARD.encode(bytes));
+        let body = BASE64_STANDARD.encode(bytes);
+        let size_delay = (DELAY_PER_BLOCK * (body.len() / BLOCK_BYTES) as u32).min(SIZE_DELAY_MAX);
+        self.file.set(&body);
 
         if is_urgent {
             self.save_now();
         } else if has_same_voters {
-            self.save_at.get_or_insert(Instant::now() + Duration::from_secs(delay_s));
+            self.save_at.get_or_insert(Instant::now() + members_delay.max(size_delay));
         } else {
             self.save_at = Some(Instant::now());
         }
