@@ -46,6 +46,7 @@ mod count_cache;
 mod damage;
 mod defragment;
 mod delete;
+mod empty_ranges;
 mod error;
 mod export;
 mod flush;

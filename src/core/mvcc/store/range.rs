@@ -20,7 +20,7 @@ use solder_base::types::{
 
 use super::caches::Caches;
 use super::count_cache::CountCache;
-use super::slice_reader::{Output, SliceReader};
+use super::slice_reader::{Output, ReadCaches, SliceReader};
 use super::sorted::SortState;
 use super::walk::Bounds;
 use super::{ReadError, RecordBuffer, RecordRef, RevRecord, Store, check_range, format};
@@ -230,8 +230,10 @@ impl Store {
         self.check_removed_at(range.at)?;
 
         let is_current = self.caches_match(range.at);
-        let Caches { counts, older_counts, rows, .. } = &mut *self.caches.borrow_mut();
+        let Caches { counts, older_counts, rows, empty_ranges, .. } =
+            &mut *self.caches.borrow_mut();
         let (counts, row_cache) = if is_current {
+            empty_ranges.get_mut().on_current_read(range.at);
             (counts, Some(rows))
         } else if range.at.main <= self.revision() {
             (older_counts.at(range.at), None)
@@ -243,7 +245,8 @@ impl Store {
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let output = measurement.as_mut().map_or(Output::Copy { bytes_max }, Output::Measure);
-        let mut reader = SliceReader::new(view, range, limits, totals, counts, row_cache, output);
+        let caches = ReadCaches { counts, row_cache, empty_ranges };
+        let mut reader = SliceReader::new(view, range, limits, totals, caches, output);
 
         let mut is_finished = reader.advance(mode, &self.sort_space)?;
         if is_finished

@@ -16,7 +16,7 @@
 use super::StoreError;
 use super::count_cache::CountCache;
 use super::slice_reader::SliceReader;
-use super::walk::{Bounds, KeyWalk, WalkStep};
+use super::walk::{Bounds, WalkStep};
 
 impl SliceReader<'_> {
     /// Counts the remaining keys without returning them. Returns false if the slice is full.
@@ -60,7 +60,7 @@ impl SliceReader<'_> {
     /// full.
     fn count_segment(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
         let mut segment = CountSegment::at(self.counts, bounds);
-        let mut walk = KeyWalk::new(self.view, bounds, self.at)?;
+        let mut walk = self.walk(bounds)?;
 
         let mut count = 0;
         while self.has_budget() {

@@ -29,7 +29,7 @@ impl Applier<'_> {
     ) {
         let rev = KeyRev { main: self.state.revision.next(), sub: self.changes };
         let prefix = format::key_prefix(key);
-        self.caches.on_change(&prefix, version);
+        self.caches.on_change(&prefix, rev, version);
 
         let without_value = KeyVersion { rev, version: *version }.without_value(key);
         self.hot_keys.on_change(RecordRef { value, ..without_value });

@@ -18,9 +18,12 @@
 //! A key's *prefix* is its encoded form, with which all its rows in the `keys` table start (see
 //! `format`). Bounds and cache positions use this encoding.
 
+use std::cell::RefCell;
+
 use solder_base::types::{KeyRev, RangeAt, RangeEnd, RangeRequest, Revision};
 
 use super::count_cache::CountCache;
+use super::empty_ranges::EmptyRanges;
 use super::range::{Measurement, ScanMode};
 use super::row_cache::{BlockBuilder, CacheBlock, RowCache};
 use super::sorted::SortSpace;
@@ -40,6 +43,7 @@ pub(super) struct SliceReader<'a> {
     pub(super) counts: &'a mut CountCache,
     /// Only reads of the current revision have the row cache.
     pub(super) row_cache: Option<&'a mut RowCache>,
+    empty_ranges: &'a RefCell<EmptyRanges>,
     pub(super) output: Output<'a>,
     pub(super) rows: RecordBuffer,
     /// The size of the rows so far, which counts against `limits.bytes`.
@@ -48,6 +52,13 @@ pub(super) struct SliceReader<'a> {
     pub(super) examined: u32,
     /// How many more keys the slice may skip because they do not exist at `at`.
     pub(super) skips_left: u64,
+}
+
+/// The caches that suit a read's position in history.
+pub(super) struct ReadCaches<'a> {
+    pub(super) counts: &'a mut CountCache,
+    pub(super) row_cache: Option<&'a mut RowCache>,
+    pub(super) empty_ranges: &'a RefCell<EmptyRanges>,
 }
 
 /// What happens to the rows of a slice.
@@ -74,10 +85,10 @@ impl<'a> SliceReader<'a> {
         range: &'a RangeAt,
         limits: SliceLimits,
         totals: &'a mut RangeTotals,
-        counts: &'a mut CountCache,
-        row_cache: Option<&'a mut RowCache>,
+        caches: ReadCaches<'a>,
         output: Output<'a>,
     ) -> SliceReader<'a> {
+        let ReadCaches { counts, row_cache, empty_ranges } = caches;
         SliceReader {
             view,
             request: &range.request,
@@ -86,6 +97,7 @@ impl<'a> SliceReader<'a> {
             totals,
             counts,
             row_cache,
+            empty_ranges,
             output,
             rows: RecordBuffer::default(),
             bytes: 0,
@@ -107,6 +119,10 @@ impl<'a> SliceReader<'a> {
             ScanMode::Descending { bounds, returned } => self.descending(bounds, returned)?,
             ScanMode::Sorted(sorted) => self.sorted(sorted, sort_space)?,
         })
+    }
+
+    pub(super) fn walk(&self, bounds: &Bounds) -> Result<KeyWalk<'a>, StoreError> {
+        Ok(KeyWalk::new(self.view, bounds, self.at)?.with_empty_ranges(self.empty_ranges))
     }
 
     /// Reads a single key. Like the other methods that `advance` calls, it returns true when the
@@ -209,7 +225,7 @@ impl<'a> SliceReader<'a> {
         } else {
             None
         };
-        let mut walk = KeyWalk::new(self.view, &bounds.up_to(&until), self.at)?;
+        let mut walk = self.walk(&bounds.up_to(&until))?;
 
         // `end` is where the new cache block ends: the builder has every row before it.
         let mut end = start;

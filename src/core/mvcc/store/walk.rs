@@ -12,13 +12,17 @@
 //!
 //! There are two ways to reach the next row. A *step* advances an open scan, which is cheap but
 //! visits every row. A *seek* searches the table again, which costs more but skips any number of
-//! rows. The choice affects only the speed.
+//! rows. The choice affects only the speed. The ascending walk of a read also seeks past deleted
+//! keys that `empty_ranges` knows.
 //!
 //! A walk also measures the distance between keys. Deletes use it to estimate how many pages a
 //! flush will write.
 
+use std::cell::RefCell;
+
 use solder_base::types::{KeyRange, KeyRev, RangeEnd};
 
+use super::empty_ranges::EmptyRanges;
 use super::layer::PAGE_GAP_BYTES;
 use super::view::{KeyVersion, MergedRows, View};
 use super::{Row, StoreError, Table, format};
@@ -90,6 +94,15 @@ pub(super) struct KeyWalk<'a> {
     skipped_rows: u32,
     /// The distance between the last two keys found. The method `gap_bytes` returns it.
     gap_bytes: u64,
+    empty_ranges: Option<&'a RefCell<EmptyRanges>>,
+    /// The deleted keys that the walk has crossed since it last found a key.
+    deleted: Option<DeletedRun<'a>>,
+}
+
+struct DeletedRun<'a> {
+    first_prefix: &'a [u8],
+    /// The cost of crossing the keys.
+    steps: u32,
 }
 
 /// The result of looking for the next key with a limit on the keys to skip.
@@ -122,6 +135,9 @@ const KEYS_PER_TRIAL: u32 = 128;
 /// end the stepping.
 const ALLOWANCE_KEYS: u32 = 2;
 
+/// Deleted keys are remembered as an empty range if crossing them took this many steps.
+const EMPTY_RANGE_STEPS_MIN: u32 = 16;
+
 /// Why a walk skips a row.
 enum Skip {
     /// The row is newer than the walk's position. A later row of the same key may be old enough.
@@ -145,7 +161,14 @@ impl<'a> KeyWalk<'a> {
             keys: 0,
             skipped_rows: 0,
             gap_bytes: 0,
+            empty_ranges: None,
+            deleted: None,
         })
+    }
+
+    /// Makes the walk jump over the known empty ranges, and add those that it finds.
+    pub(super) fn with_empty_ranges(self, empty_ranges: &'a RefCell<EmptyRanges>) -> KeyWalk<'a> {
+        KeyWalk { empty_ranges: Some(empty_ranges), ..self }
     }
 
     /// The version of the next existing key. Its prefix is `self.prefix()`.
@@ -184,6 +207,7 @@ impl<'a> KeyWalk<'a> {
             if current_prefix.replace(prefix).is_some_and(|skipped| skipped != prefix) {
                 *skips_left = skips_left.saturating_sub(1);
                 if *skips_left == 0 {
+                    self.end_deleted_run(Some(prefix));
                     return Ok(WalkStep::Paused(prefix));
                 }
             }
@@ -200,10 +224,38 @@ impl<'a> KeyWalk<'a> {
             if let Some(found) = self.view.newest_in(row_rev, value, self.at)?
                 && !found.version.tombstone
             {
+                self.end_deleted_run(Some(prefix));
                 return Ok(WalkStep::Found(found));
             }
+            self.cross_deleted(prefix)?;
         }
+
+        self.end_deleted_run(None);
         Ok(WalkStep::End)
+    }
+
+    /// Adds a deleted key to the current run, and jumps to the end of its empty range if that is
+    /// known.
+    fn cross_deleted(&mut self, prefix: &'a [u8]) -> Result<(), StoreError> {
+        let Some(empty_ranges) = self.empty_ranges else { return Ok(()) };
+        let run = self.deleted.get_or_insert(DeletedRun { first_prefix: prefix, steps: 0 });
+        run.steps += 1;
+
+        if let Some(end) = empty_ranges.borrow().end_of(prefix, self.at) {
+            run.steps += STEPS_PER_SEEK;
+            self.mode = WalkMode::Stepping(self.view.scan(Table::Keys, end)?);
+        }
+        Ok(())
+    }
+
+    /// Ends the run of deleted keys before `next_prefix`, or else at the end of the walk.
+    fn end_deleted_run(&mut self, next_prefix: Option<&[u8]>) {
+        if let (Some(run), Some(empty_ranges)) = (self.deleted.take(), self.empty_ranges)
+            && run.steps >= EMPTY_RANGE_STEPS_MIN
+        {
+            let end = next_prefix.unwrap_or(&self.until);
+            empty_ranges.borrow_mut().insert(run.first_prefix, end, self.at);
+        }
     }
 
     /// The prefix of the last found key.

@@ -10,6 +10,7 @@ mod apply;
 mod corruption;
 mod damaged_files;
 mod defragment;
+mod deleted_keys;
 mod format;
 mod gc;
 mod integrity;

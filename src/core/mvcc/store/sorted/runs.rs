@@ -15,7 +15,7 @@ use super::order::{RowRef, SortKey};
 use super::row_list::{RowList, SortSpace};
 use crate::store::slice_reader::{Output, SliceReader, passes_filters};
 use crate::store::view::KeyVersion;
-use crate::store::walk::{Bounds, KeyWalk, WalkStep};
+use crate::store::walk::{Bounds, WalkStep};
 use crate::store::{RangeTotals, ReadError, RecordRef, StoreError};
 
 /// Sorted runs, one after the other. An earlier run has lower keys.
@@ -130,7 +130,7 @@ impl RunBuilder {
             return Ok(());
         }
 
-        let mut walk = KeyWalk::new(reader.view, bounds, reader.at)?;
+        let mut walk = reader.walk(bounds)?;
         let mut value_bytes = 0;
 
         while reader.has_budget() && value_bytes < VALUE_BYTES_MAX {
