@@ -33,6 +33,10 @@ const REPORT_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 /// it is encoded, once for each watcher that replays it.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 32 << 10 };
 
+/// Watchers of different keys each get only a part of a slice. So that they still get several
+/// events in a message, a scan reads one slice for this many ranges, up to the size of a report.
+const RANGES_PER_SLICE: usize = 32;
+
 /// One change, and the previous value if a watcher wants it and there was one.
 pub(crate) struct RawEvent {
     pub(crate) record: RevRecord,
@@ -222,6 +226,14 @@ pub(crate) struct ScanQuery(pub(crate) Scan);
 /// revision as an error.
 pub(crate) type ScanResult = Result<(Vec<RawEvent>, KeyRev), Revision>;
 
+fn scan_limits(ranges: usize) -> SliceLimits {
+    let slices = u32::try_from(ranges / RANGES_PER_SLICE).unwrap_or(u32::MAX).max(1);
+    SliceLimits {
+        rows: SLICE_LIMITS.rows.saturating_mul(slices).min(REPORT_LIMITS.rows),
+        bytes: (SLICE_LIMITS.bytes * u64::from(slices)).min(REPORT_LIMITS.bytes),
+    }
+}
+
 impl Query for ScanQuery {
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Deliver>> {
         // A repair ends all watches, and replaces the hub.
@@ -238,14 +250,14 @@ impl Query for ScanQuery {
         let include_compacted = scan.reads_pinned();
 
         // `read` selects the events of this scan. `interest` selects those of all later reports.
-        let Scan { from, read, interest, compacted, pinned_from } = scan;
+        let Scan { from, read, ranges, interest, compacted, pinned_from } = scan;
         store_thread.watch_feed.interest = interest;
         // Release the compacted history that no watcher needs any more.
         store_thread.pin_needed_history(compacted, pinned_from, from.main);
 
         let reader =
             HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
-        match reader.read(from, SLICE_LIMITS) {
+        match reader.read(from, scan_limits(ranges)) {
             Ok(slice) => store_thread.report(ThreadReport::Scanned(Ok(slice))),
             Err(ReadError::Refused(Error::Compacted(at))) => {
                 store_thread.report(ThreadReport::Scanned(Err(at)))

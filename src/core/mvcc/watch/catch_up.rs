@@ -38,6 +38,8 @@ use super::{Hub, HubEvent, KeyInterest, StreamId};
 pub struct Scan {
     pub from: KeyRev,
     pub read: KeyInterest,
+    /// The number of different key ranges that share the slice.
+    pub ranges: usize,
     pub interest: KeyInterest,
     /// The newest compaction that the hub knows of. Watchers may still need the compacted history,
     /// so the store keeps it until a scan acknowledges the compaction here.
@@ -150,14 +152,17 @@ impl<E: HubEvent> Hub<E> {
         self.catch_up.scans = self.catch_up.scans.wrapping_add(1);
 
         let mut read = KeyInterest::default();
+        let mut groups = BTreeSet::new();
         for &(_, slot) in lagging.iter().filter(|&&(cursor, _)| cursor >= from) {
             let watcher = &self.watchers[slot];
             read.add(self.index.range(watcher.group), watcher.filter.prev_kv);
+            groups.insert(watcher.group);
         }
 
         let scan = Scan {
             from,
             read,
+            ranges: groups.len(),
             interest: self.interest.keys.clone(),
             compacted: self.compacted,
             pinned_from: self.pinned_from(),

@@ -18,10 +18,10 @@
 
 use std::time::Duration;
 
-use solder_base::types::KeyRev;
+use solder_base::types::{KeyRange, KeyRev};
 
 use super::hub::start_of;
-use super::index::{GroupSlot, WatcherSlot};
+use super::index::WatcherSlot;
 use super::watcher::{Watcher, WatcherState};
 use super::window::{EventBatch, collect_batch};
 use super::{Hub, HubEvent, HubMessage, HubPayload, Scan, ScanSlice};
@@ -29,17 +29,30 @@ use super::{Hub, HubEvent, HubMessage, HubPayload, Scan, ScanSlice};
 /// A slice that still has events for some watchers.
 pub(super) struct ActiveSlice<E> {
     pub(super) slice: ScanSlice<E>,
+    /// The positions of the events, ordered by key. A watcher need not search the whole slice.
+    by_key: Vec<usize>,
     /// The number of watchers that are `InSlice`.
     readers: u32,
     /// When the slice arrived, or a watcher last took its part.
     last_read: Duration,
 }
 
-/// The position in a slice of the first event for a *group*, the watchers of one key range.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct FirstEvent {
-    group: GroupSlot,
-    position: usize,
+impl<E: HubEvent> ActiveSlice<E> {
+    fn new(slice: ScanSlice<E>, now: Duration) -> ActiveSlice<E> {
+        let mut by_key: Vec<usize> = (0..slice.events.len()).collect();
+        by_key.sort_by_key(|&position| &slice.events[position].key()[..]);
+        ActiveSlice { slice, by_key, readers: 0, last_read: now }
+    }
+
+    /// The events in a range from `cursor` on, ordered by key.
+    fn events_in(&self, range: &KeyRange, cursor: KeyRev) -> impl Iterator<Item = &E> {
+        let events = &self.slice.events;
+        let start = self.by_key.partition_point(|&at| *events[at].key() < range.key);
+        let length = self.by_key[start..].partition_point(|&at| range.contains(events[at].key()));
+
+        let in_range = self.by_key[start..start + length].iter().map(|&at| &events[at]);
+        in_range.filter(move |event| event.rev() >= cursor)
+    }
 }
 
 impl<E: HubEvent> Hub<E> {
@@ -54,8 +67,7 @@ impl<E: HubEvent> Hub<E> {
             self.revision
         );
 
-        let first_events = self.first_event_by_group(&slice.events);
-        let mut readers = 0;
+        let mut active = ActiveSlice::new(slice, self.now);
         for (cursor, slot) in self.lagging_watchers() {
             let watcher = &self.watchers[slot];
             let range = self.index.range(watcher.group);
@@ -75,55 +87,22 @@ impl<E: HubEvent> Hub<E> {
             let resume_at = if continues_message && next.main > cursor.main {
                 Some(cursor)
             } else {
-                self.first_wanted_event(watcher, &slice.events, &first_events)
+                let events = active.events_in(range, cursor);
+                events.filter(|&event| watcher.filter.accepts(event)).map(E::rev).min()
             };
 
             match resume_at {
                 Some(position) => {
                     self.wait_in_slice(slot, position);
-                    readers += 1;
+                    active.readers += 1;
                 }
                 None => self.skip_to(slot, cursor.max(next)),
             }
         }
 
-        if readers > 0 {
-            self.catch_up.slice = Some(ActiveSlice { slice, readers, last_read: self.now });
+        if active.readers > 0 {
+            self.catch_up.slice = Some(active);
         }
-    }
-
-    /// The position of the first event for each group that has one, ordered by group.
-    fn first_event_by_group(&self, events: &[E]) -> Vec<FirstEvent> {
-        let mut first_events = Vec::new();
-        for (position, event) in events.iter().enumerate() {
-            let mut record = |group| first_events.push(FirstEvent { group, position });
-            self.index.groups_of(event.key(), &mut record);
-        }
-
-        // Keep only the lowest position of each group.
-        first_events.sort_unstable();
-        first_events.dedup_by_key(|first| first.group);
-        first_events
-    }
-
-    /// Finds the first of `events` that the watcher has yet to send. `first_events` saves searching
-    /// the whole slice for every watcher.
-    fn first_wanted_event(
-        &self,
-        watcher: &Watcher,
-        events: &[E],
-        first_events: &[FirstEvent],
-    ) -> Option<KeyRev> {
-        let index = first_events.binary_search_by_key(&watcher.group, |first| first.group).ok()?;
-        let candidates = &events[first_events[index].position..];
-
-        let range = self.index.range(watcher.group);
-        let wanted = candidates.iter().find(|&event| {
-            event.rev() >= watcher.cursor
-                && range.contains(event.key())
-                && watcher.filter.accepts(event)
-        })?;
-        Some(wanted.rev())
     }
 
     /// Makes a watcher wait for its turn to send its events from the slice.
@@ -213,20 +192,16 @@ impl<E: HubEvent> Hub<E> {
         let limits = self.message_limits();
         let Watcher { group, filter, cursor, .. } = self.watchers[slot];
         let range = self.index.range(group);
-        let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
 
         let active = self.catch_up.slice.as_mut().expect("a watcher waits in the slice");
         active.last_read = self.now;
 
-        let events = &active.slice.events;
-        let start = events.partition_point(|event| event.rev() < cursor);
-        let end = if continues_message {
-            let revision_end = KeyRev::end_of(cursor.main);
-            events.partition_point(|event| event.rev() <= revision_end)
-        } else {
-            events.len()
-        };
-        collect_batch(events[start..end].iter(), wants, usize::MAX, limits)
+        let mut events: Vec<&E> = active.events_in(range, cursor).collect();
+        if continues_message {
+            events.retain(|event| event.rev().main == cursor.main);
+        }
+        events.sort_by_key(|event| event.rev());
+        collect_batch(events.into_iter(), |event| filter.accepts(event), usize::MAX, limits)
     }
 
     /// Records that a watcher is done with the slice. Drops the slice after the last watcher.
