@@ -147,6 +147,7 @@ codes! {
     info {
         NO_FAILOVER = "no-failover",
         TIMEOUTS_BELOW_PROFILE = "timeouts-below-profile",
+        LAZYTIME_OFF = "lazytime-off",
         STARTING = "starting",
         CATCHING_UP = "catching-up",
         SENDING_STORE = "sending-store",

@@ -317,6 +317,9 @@ fn spawn_monitors(
         executor.spawn(member.clone().correct_role_times().boxed_local()),
     ];
 
+    if let Some(card) = storage::card(settings) {
+        tasks.push(executor.spawn(storage::recommend_lazytime(member.clone(), card).boxed_local()));
+    }
     if let Some(warning) = plain_http_warning(settings) {
         tasks.push(executor.spawn(warn_while_auth_disabled(member.clone(), warning).boxed_local()));
     }

@@ -69,7 +69,7 @@ fn wear_options(settings: &Settings) -> solder_api::WearOptions {
 
     if storage::is_in_memory(&settings.data_dir) {
         // Replace the function that reads how many bytes have been written to the disk.
-        options.sample = || None;
+        options.sample = |_| None;
     }
     options
 }

@@ -1,10 +1,13 @@
 //! How much a server writes to its disk, which matters because writes wear out an SD card. The
 //! amount appears in a metric and in `solder endpoint status`.
 
+use std::thread;
+
 use serde_json::json;
 use tempfile::TempDir;
 use test_support::cli::Output;
-use test_support::{Cli, Server, assert_contains, require};
+use test_support::fault::SmallDisk;
+use test_support::{Cli, Server, assert_contains, require, wait};
 
 use super::helpers::solder_as_etcdctl;
 use super::inspect::status_condition_details;
@@ -43,6 +46,81 @@ fn the_metric_counts_about_one_block_for_each_put() {
 
     let blocks = (written_bytes(&server).unwrap() - bytes_before) / BLOCK_BYTES;
     assert!((PUTS..2 * PUTS).contains(&blocks), "{blocks} blocks");
+}
+
+fn server_on(disk: &SmallDisk) -> Server {
+    Server::new().args([format!("--data-dir={}", disk.path().join("data").display())])
+}
+
+#[test]
+#[ignore = "needs root and mkfs.ext4"]
+fn the_count_of_the_card_includes_the_journal() {
+    let disk = SmallDisk::mount_ext4();
+    let server = server_on(&disk).started();
+    let synced_bytes = || {
+        Cli::new().program("sync").ok(["--file-system", &disk.path().display().to_string()]);
+        server.metric("solder_card_written_bytes_total").unwrap() as u64
+    };
+
+    let before = synced_bytes();
+    server.client().put(b"k", b"v").unwrap();
+
+    // The journal has a block for the WAL's inode, one before it and one after it.
+    let blocks = (synced_bytes() - before) / BLOCK_BYTES;
+    assert!(blocks >= 4, "{blocks} blocks");
+}
+
+#[test]
+#[ignore = "needs root and mkfs.ext4"]
+fn status_recommends_lazytime_for_a_card_until_it_is_set() {
+    let disk = SmallDisk::mount_ext4();
+    let mut server = server_on(&disk).started();
+    assert_eq!(status_condition_details(&server.cli(), "lazytime-off"), None, "not a card");
+
+    server.kill();
+    server.write_config("card-endurance = \"30TB\"");
+    server.start();
+    let advice = server.wait_for_condition("lazytime-off").to_string();
+    assert_contains(&advice, &format!("sudo mount -o remount,lazytime {}", disk.path().display()));
+
+    disk.set_mount_option("lazytime");
+    wait::until("the advice has ended", || server.conditions("lazytime-off").is_empty());
+}
+
+/// With `lazytime`, ext4 writes the WAL's timestamps late. Nothing else may be late.
+#[test]
+#[ignore = "needs root and mkfs.ext4"]
+fn a_power_cut_loses_no_acknowledged_write_with_lazytime() {
+    let disk = SmallDisk::mount_ext4();
+    // The power cuts also hit flushes and the start of new segments.
+    let mut server = server_on(&disk).args("--flush-interval=50ms --wal-segment-bytes=2097152");
+    let key = |number: u32| format!("key/{number}").into_bytes();
+    let mut acknowledged = 0;
+
+    // The last round only checks the one before it.
+    for puts in [1, 20, 300, 70, 450, 1] {
+        disk.set_mount_option("lazytime");
+        server.start();
+        let mut client = server.client();
+        for number in 0..acknowledged {
+            assert_eq!(client.get(&key(number)).unwrap().kvs.len(), 1, "put {number} is lost");
+        }
+
+        thread::scope(|scope| {
+            let cut_at = acknowledged + puts;
+            // The limit ends the loop even if the power cut fails.
+            while acknowledged < cut_at + 1000 && client.put(&key(acknowledged), &[7; 5000]).is_ok()
+            {
+                acknowledged += 1;
+                if acknowledged == cut_at {
+                    scope.spawn(|| disk.cut_power());
+                }
+            }
+            assert!(acknowledged >= cut_at, "a put has failed before the power cut");
+        });
+        server.kill();
+        disk.restore_power();
+    }
 }
 
 /// Starts a mock server that responds to one status request.

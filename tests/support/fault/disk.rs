@@ -1,23 +1,24 @@
-//! A small file system that a test can fill. Mounting it needs root.
+//! A small file system that a test can fill, or cut off from its power. Mounting it needs root.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::cli::Cli;
 use crate::require;
 
-/// Close to the minimum for separate data and metadata space. With `--mixed`, a smaller disk would
+/// Close to btrfs's minimum for separate data and metadata space. With `--mixed`, a smaller disk would
 /// work, but filling it would also use up the metadata space, and then any sync can fail.
-const BTRFS_BYTES: u64 = 128 << 20;
+const IMAGE_BYTES: u64 = 128 << 20;
 
 /// A mounted file system. Dropping it unmounts it.
 pub struct SmallDisk {
     mount_point: TempDir,
     /// The disk image, unless the file system is in memory.
-    _image: Option<NamedTempFile>,
+    image: Option<NamedTempFile>,
 }
 
 impl SmallDisk {
@@ -29,24 +30,56 @@ impl SmallDisk {
         if !mount(&format!("-t tmpfs -o size={bytes} tmpfs"), mount_point.path()) {
             require::missing_kernel_feature("tmpfs mounts");
         }
-        SmallDisk { mount_point, _image: None }
+        SmallDisk { mount_point, image: None }
     }
 
     /// Mounts a btrfs. It copies on write, so even overwriting a block needs free space.
     pub fn mount_btrfs() -> SmallDisk {
+        SmallDisk::mount_image("mkfs.btrfs", &[])
+    }
+
+    /// Mounts an ext4 with a journal and blocks of 4 KiB, as on a board's SD card.
+    pub fn mount_ext4() -> SmallDisk {
+        SmallDisk::mount_image("mkfs.ext4", &["-b", "4096", "-E", "lazy_itable_init=0"])
+    }
+
+    fn mount_image(mkfs: &str, options: &[&str]) -> SmallDisk {
         require::root("to mount a file system");
-        require::programs(&["mkfs.btrfs"]);
+        require::programs(&[mkfs]);
 
         let image = NamedTempFile::new().expect("a temporary file");
-        image.as_file().set_len(BTRFS_BYTES).expect("a sparse file");
+        image.as_file().set_len(IMAGE_BYTES).expect("a sparse file");
         let image_path = image.path().display().to_string();
-        Cli::new().program("mkfs.btrfs").ok([&image_path]);
+        Cli::new().program(mkfs).ok(format!("{} '{image_path}'", options.join(" ")));
 
         let mount_point = TempDir::new().expect("a temporary directory");
         if !mount(&format!("-o loop '{image_path}'"), mount_point.path()) {
-            require::missing_kernel_feature("btrfs on a loop device");
+            require::missing_kernel_feature(&format!("the file system of {mkfs} on a loop device"));
         }
-        SmallDisk { mount_point, _image: Some(image) }
+        SmallDisk { mount_point, image: Some(image) }
+    }
+
+    pub fn set_mount_option(&self, option: &str) {
+        assert!(mount(&format!("-o remount,{option}"), self.path()), "cannot set {option}");
+    }
+
+    /// Makes an ext4 drop all that it has not yet written, and fail from now on.
+    #[allow(unsafe_code)]
+    pub fn cut_power(&self) {
+        const EXT4_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
+        const NO_LOG_FLUSH: u32 = 2;
+
+        let root = File::open(self.path()).expect("the disk is mounted");
+        // SAFETY: the request reads one `u32`.
+        unsafe { ioctl(&root, Setter::<EXT4_IOC_SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }
+            .expect("ext4 can be shut down");
+    }
+
+    /// Mounts the disk again after [`SmallDisk::cut_power`]. No process may still use it.
+    pub fn restore_power(&self) {
+        let image = self.image.as_ref().expect("the disk has an image").path().display();
+        Cli::new().program("umount").ok([&self.path().display().to_string()]);
+        assert!(mount(&format!("-o loop '{image}'"), self.path()), "cannot mount {image} again");
     }
 
     pub fn path(&self) -> &Path {
@@ -54,11 +87,11 @@ impl SmallDisk {
     }
 
     pub fn make_read_only(&self) {
-        assert!(mount("-o remount,ro", self.path()), "{} stays writable", self.path().display());
+        self.set_mount_option("ro");
     }
 
     pub fn make_writable(&self) {
-        assert!(mount("-o remount,rw", self.path()), "{} stays read-only", self.path().display());
+        self.set_mount_option("rw");
     }
 
     /// Fills the disk, except for `spare_bytes`.

@@ -1,18 +1,18 @@
-//! Measures how much this server writes to the SD card or disk, and estimates how long a new card
-//! lasts at that rate.
+//! Measures how much is written to the SD card or disk, and estimates how long a new card lasts at
+//! that rate.
 //!
 //! ```text
-//!   /proc/self/task/*/io --> WriteSample --> WearMeter --> Wear --> status, /metrics, web UI
-//!                                                           \-----> a warning about early wear
+//!   /sys and /proc --> WriteSample --> WearMeter --> Wear --> status, /metrics, web UI
+//!                                                      \-----> a warning about early wear
 //! ```
 //!
-//! The count is the bytes that the WAL and database threads pass to the kernel (`wchar`). They
-//! write and sync whole blocks. The count excludes the file system's journal, other programs, the
-//! card's internal write amplification, the copy that a defragmentation makes, and the zeros that
-//! preallocate the WAL files.
+//! The rate counts all that the kernel sends to the card, including the file system's journal and
+//! the writes of other programs. It cannot include the card's internal write amplification.
 //!
-//! `write_bytes` would be the natural counter, but the kernel adds whole page cache folios to it.
-//! On Linux 6.18, ext4 counts 2 MB for a 4 KB block.
+//! The server's *own* count is the bytes that the WAL and database threads pass to the kernel
+//! (`wchar`). They write and sync whole blocks. `write_bytes` would be the natural counter, but the
+//! kernel adds whole page cache folios to it: on Linux 6.18, ext4 counts 2 MB for a 4 KB block. The
+//! own count stands in for the card's if the file system has no single device, as with btrfs.
 //!
 //! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and
 //! then jumps. It saves its counts in `past/wear.json` every hour, so that a board that restarts
@@ -32,6 +32,7 @@ use async_io::Timer;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
+use solder_base::system::BlockDevice;
 use solder_client::rpc;
 use solder_client::rpc::conditions::CARD_WEAR;
 use solder_cluster::board::record::{CheckedFile, WEAR};
@@ -62,11 +63,12 @@ const WARN_BELOW_DAYS: u64 = 2 * YEAR_DAYS;
 /// The warning stays until a card would last this long, so that it does not flap from hour to hour.
 const CLEAR_ABOVE_DAYS: u64 = 5 * YEAR_DAYS / 2;
 
-/// A sample: the total bytes written to the disk at one point in time.
+/// The totals of written bytes at one point in time.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteSample {
     pub at: Instant,
-    pub bytes: u64,
+    pub card_bytes: u64,
+    pub own_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +76,7 @@ pub struct Options {
     /// The bytes that can be written to a new card before it wears out, if configured.
     pub card_endurance_bytes: Option<u64>,
     /// Takes a sample. Returns `None` if the count is unavailable or the data is not on a disk.
-    pub sample: fn() -> Option<WriteSample>,
+    pub sample: fn(Option<&BlockDevice>) -> Option<WriteSample>,
 }
 
 impl Default for Options {
@@ -86,16 +88,21 @@ impl Default for Options {
 /// The threads of a member that write to its disk.
 const WRITER_THREADS: [&str; 3] = ["wal", "store", "flush"];
 
-/// Takes a sample from `/proc`, which is in memory and does not block.
-fn sample() -> Option<WriteSample> {
+/// Takes a sample from `/proc` and `/sys`, which are in memory and do not block.
+fn sample(card: Option<&BlockDevice>) -> Option<WriteSample> {
     let tasks = fs::read_dir("/proc/self/task").ok()?;
     let tasks: Vec<PathBuf> = tasks.filter_map(|task| Some(task.ok()?.path())).collect();
 
-    let mut bytes = 0;
+    let mut own_bytes = 0;
     for name in WRITER_THREADS {
-        bytes += thread_written_bytes(&tasks, name)?;
+        own_bytes += thread_written_bytes(&tasks, name)?;
     }
-    Some(WriteSample { at: Instant::now(), bytes })
+
+    let card_bytes = match card {
+        Some(card) => card.disk_written_bytes()?,
+        None => own_bytes,
+    };
+    Some(WriteSample { at: Instant::now(), card_bytes, own_bytes })
 }
 
 /// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads
@@ -129,7 +136,9 @@ impl Period {
 /// Turns samples into a write rate, and decides when to warn.
 pub(crate) struct WearMeter {
     options: Options,
+    card: Option<BlockDevice>,
     file: CheckedFile,
+    first_sample: Option<WriteSample>,
     last_sample: Cell<Option<WriteSample>>,
     /// One period per day, oldest first. The last period is still growing.
     days: RefCell<Vec<Period>>,
@@ -141,11 +150,15 @@ impl WearMeter {
     pub(crate) fn new(options: Options, data_dir: &Path) -> WearMeter {
         let file = WEAR.file(data_dir);
         let days = file.load_if_intact().unwrap_or_default();
+        let card = BlockDevice::of(data_dir).filter(|card| card.disk_written_bytes().is_some());
+        let first_sample = (options.sample)(card.as_ref());
 
         WearMeter {
             options,
+            card,
             file,
-            last_sample: Cell::new((options.sample)()),
+            first_sample,
+            last_sample: Cell::new(first_sample),
             days: RefCell::new(days),
             is_warning: Cell::new(false),
         }
@@ -153,16 +166,17 @@ impl WearMeter {
 
     /// Returns the current measurement, or `None` if writes cannot be measured on this system.
     pub(crate) fn measure(&self) -> Option<Wear> {
-        let now = (self.options.sample)()?;
+        let now = (self.options.sample)(self.card.as_ref())?;
         let last = self.last_sample.replace(Some(now)).unwrap_or(now);
         self.record(Period {
             length: now.at.saturating_duration_since(last.at),
-            bytes: now.bytes.saturating_sub(last.bytes),
+            bytes: now.card_bytes.saturating_sub(last.card_bytes),
         });
 
         let total = self.days.borrow().iter().copied().fold(Period::default(), Period::plus);
         Some(Wear {
-            bytes: now.bytes,
+            own_bytes: now.own_bytes,
+            card_bytes: now.card_bytes.saturating_sub(self.first_sample.unwrap_or(now).card_bytes),
             period_bytes: total.bytes,
             period: total.length,
             card_endurance_bytes: self.options.card_endurance_bytes,
@@ -218,9 +232,11 @@ impl WearMeter {
 /// A measurement of the bytes written so far.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wear {
-    /// Since the start of the server.
-    pub(crate) bytes: u64,
-    /// The bytes written during `period`.
+    /// What the server has written since its start.
+    pub(crate) own_bytes: u64,
+    /// What has reached the card in that time.
+    pub(crate) card_bytes: u64,
+    /// The bytes written to the card during `period`.
     period_bytes: u64,
     period: Duration,
     pub(crate) card_endurance_bytes: Option<u64>,
@@ -258,7 +274,7 @@ impl Wear {
         }
 
         // Avoid showing seconds, so that the web UI does not get an update every second.
-        let total = format_size(self.bytes, SizeStyle::Plain);
+        let total = format_size(self.card_bytes, SizeStyle::Plain);
         if self.period < MINUTE {
             format!("{total} since Solder started")
         } else {
@@ -304,7 +320,7 @@ fn format_lifetime(days: u64) -> String {
 }
 
 const WEAR_FIX: &str = "write values only when they change, and batch changes in one transaction. \
-    Or move the data to a more durable disk (--data-dir). If the card's rated endurance is higher \
+    Other programs' writes count too, such as logs. Or move the data to a more durable disk (--data-dir). If the card's rated endurance is higher \
     than --card-endurance, correct that setting";
 
 /// Keeps the warning of this board's status up to date, and saves the measurement.
@@ -341,7 +357,7 @@ mod tests {
     const TB: u64 = 1000 * GB;
 
     fn wear(bytes: u64, period: Duration, card_endurance_bytes: Option<u64>) -> Wear {
-        Wear { bytes, period_bytes: bytes, period, card_endurance_bytes }
+        Wear { own_bytes: 0, card_bytes: bytes, period_bytes: bytes, period, card_endurance_bytes }
     }
 
     #[test]
@@ -413,15 +429,19 @@ mod tests {
 
     /// Returns a meter whose clock and count are driven by `pass_day`.
     fn fake_meter(card_endurance_bytes: u64) -> WearMeter {
-        NOW.set(Some(WriteSample { at: Instant::now(), bytes: 0 }));
+        NOW.set(Some(WriteSample { at: Instant::now(), card_bytes: 0, own_bytes: 0 }));
         let card_endurance_bytes = Some(card_endurance_bytes);
-        WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() }, Path::new(NO_DIR))
+        WearMeter::new(Options { card_endurance_bytes, sample: |_| NOW.get() }, Path::new(NO_DIR))
     }
 
     /// Advances by one day in which `bytes` were written. Returns the daily rate.
     fn pass_day(meter: &WearMeter, bytes: u64) -> u64 {
         let before = NOW.get().expect("fake_meter has set the sample");
-        NOW.set(Some(WriteSample { at: before.at + DAY, bytes: before.bytes + bytes }));
+        NOW.set(Some(WriteSample {
+            at: before.at + DAY,
+            card_bytes: before.card_bytes + bytes,
+            ..before
+        }));
 
         meter.measure().and_then(|wear| wear.bytes_per_day()).expect("a day is enough")
     }
@@ -477,7 +497,7 @@ mod tests {
     #[test]
     fn reports_nothing_if_the_kernel_does_not_count_writes() {
         let meter = WearMeter::new(
-            Options { card_endurance_bytes: Some(TB), sample: || None },
+            Options { card_endurance_bytes: Some(TB), sample: |_| None },
             Path::new(NO_DIR),
         );
 

@@ -1,6 +1,7 @@
 //! Operating system helpers that several layers share: files, sockets, thread priorities and file
 //! system detection.
 
+mod block_device;
 mod files;
 pub mod local_server;
 mod owner;
@@ -10,6 +11,7 @@ mod storage;
 
 pub use solder_common::system::is_own_address;
 
+pub use self::block_device::BlockDevice;
 pub use self::files::{
     create_private, create_temporary, if_exists, rename_durably, restrict_to_owner,
     runtime_directory, sync_directory, with_suffix, write_atomic,

@@ -1,16 +1,15 @@
 //! Detects file systems that put data at risk (in memory, FAT, network), and controls copy-on-write
 //! on btrfs.
 
-use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::File;
 use std::path::Path;
 
-use rustix::fs::{
-    IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, major, minor, statfs,
-};
+use rustix::fs::{IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, statfs};
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::system::sysinfo;
+
+use super::BlockDevice;
 
 /// File system types, from `linux/magic.h`.
 const TMPFS: u32 = 0x0102_1994;
@@ -43,7 +42,9 @@ pub fn detect_volatile(file: &Path) -> Option<VolatileStorage> {
         TMPFS | RAMFS => Some(VolatileStorage::Memory),
         OVERLAYFS if is_overlay_in_memory(&handle) => Some(VolatileStorage::Overlay),
         OVERLAYFS => None,
-        _ if is_memory_disk(&handle) => Some(VolatileStorage::Memory),
+        _ if BlockDevice::of(file).is_some_and(|device| device.is_memory()) => {
+            Some(VolatileStorage::Memory)
+        }
         _ => None,
     }
 }
@@ -115,21 +116,6 @@ fn supports_fiemap(file: &File) -> bool {
     // `extent_count` is 0.
     let result = unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, Fiemap>::new(&mut request)) };
     !matches!(result, Err(Errno::OPNOTSUPP | Errno::NOTTY))
-}
-
-/// True for files on `/dev/ram0`, or on `/dev/zram0`, which some tools use to reduce SD card wear.
-fn is_memory_disk(file: &File) -> bool {
-    block_device_name(file).is_some_and(|name| name.trim_start_matches('z').starts_with("ram"))
-}
-
-/// The name of the block device that holds a file, such as `mmcblk0p2`.
-fn block_device_name(file: &File) -> Option<String> {
-    let device = file.metadata().ok()?.dev();
-    let link = format!("/sys/dev/block/{}:{}", major(device), minor(device));
-
-    let target = fs::read_link(link).ok()?;
-    let name = target.file_name()?.to_str()?;
-    Some(name.to_owned())
 }
 
 /// On btrfs, disables copy-on-write for files that are later created in this directory. With

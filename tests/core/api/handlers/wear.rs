@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use solder_api::{Options, WearOptions, WriteSample};
+use solder_base::system::BlockDevice;
 use test_support::{assert_contains, golden};
 
 use super::client::{int64, items};
@@ -20,14 +21,14 @@ use super::fixture::ApiFixture;
 const SECONDS_PER_DAY: u64 = 86_400;
 
 /// Pretends that 60 GB a day were written in the three days after the first sample.
-fn sample_three_busy_days() -> Option<WriteSample> {
+fn sample_three_busy_days(_: Option<&BlockDevice>) -> Option<WriteSample> {
     static IS_FIRST_SAMPLE: AtomicBool = AtomicBool::new(true);
     if IS_FIRST_SAMPLE.swap(false, Ordering::Relaxed) {
-        return Some(WriteSample { at: Instant::now(), bytes: 5 });
+        return Some(WriteSample { at: Instant::now(), card_bytes: 5, own_bytes: 0 });
     }
 
     let three_days = Duration::from_secs(3 * SECONDS_PER_DAY);
-    Some(WriteSample { at: Instant::now() + three_days, bytes: 180_000_000_005 })
+    Some(WriteSample { at: Instant::now() + three_days, card_bytes: 180_000_000_005, own_bytes: 7 })
 }
 
 /// The rate is slightly below 60 GB, because the test's own running time counts too.
@@ -55,7 +56,8 @@ fn warns_when_the_card_will_wear_out_early() {
     assert_contains(details, "16 months");
     assert_contains(&status["notes"].to_string(), details);
 
-    assert_eq!(server.metric("solder_disk_written_bytes_total"), Some(180_000_000_005.0));
+    assert_eq!(server.metric("solder_disk_written_bytes_total"), Some(7.0));
+    assert_eq!(server.metric("solder_card_written_bytes_total"), Some(180e9));
     assert_about_60_gb(server.metric("solder_disk_written_bytes_per_day").unwrap());
     assert_eq!(server.metric("solder_card_endurance_bytes"), Some(30e12));
     assert_eq!(server.metric("solder_card_lifetime_seconds"), Some((500 * SECONDS_PER_DAY) as f64));
@@ -68,7 +70,11 @@ fn warns_when_the_card_will_wear_out_early() {
 
 #[test]
 fn reports_only_the_total_shortly_after_the_start() {
-    let sample = || Some(WriteSample { at: Instant::now(), bytes: 5_000_000 });
+    let sample = |_: Option<&BlockDevice>| {
+        static IS_FIRST_SAMPLE: AtomicBool = AtomicBool::new(true);
+        let bytes = if IS_FIRST_SAMPLE.swap(false, Ordering::Relaxed) { 0 } else { 5_000_000 };
+        Some(WriteSample { at: Instant::now(), card_bytes: bytes, own_bytes: bytes })
+    };
     let wear = WearOptions { card_endurance_bytes: Some(1 << 30), sample };
     let server = ApiFixture::with_options(Options { wear, ..Options::default() });
 
