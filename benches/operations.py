@@ -12,11 +12,13 @@ line. The script installs grpcio in target/ with pip.
 
 import argparse
 import contextlib
+import queue
 import random
 import statistics
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import Any, cast
 
 from burst_stream import BurstStream
 from grpc_client import Client, field, parse
@@ -31,6 +33,10 @@ LARGE_KEYS = [b"large/%02d" % number for number in range(50)]
 KEYS_PER_TRANSACTION = 100
 # The page size of Kubernetes.
 KEYS_PER_PAGE = 500
+
+WATCHERS = 1000
+WATCHERS_PER_STREAM = 10
+MISSED_CHANGES = 20
 
 # Fields of a RangeRequest.
 RANGE_END = field(2, b"key0")
@@ -116,6 +122,29 @@ def keep_alives(store: Store) -> None:
             assert all(parse(response)[3] == [ttl_s] for response in stream.exchange(renewals))
 
 
+def resume_watchers(store: Store, watchers: int = WATCHERS) -> None:
+    """Each watcher has its own key, and gets the changes that it has missed."""
+    keys = store.keys[:watchers]
+    revision = store.change_a_key()
+    for _ in range(MISSED_CHANGES):
+        store.write(keys)
+
+    with contextlib.ExitStack() as stack, store.measuring():
+        streams = []
+        for start in range(0, len(keys), WATCHERS_PER_STREAM):
+            requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+            for key in keys[start : start + WATCHERS_PER_STREAM]:
+                requests.put(field(1, field(1, key) + field(3, revision + 1)))
+            stack.callback(requests.put, None)
+            streams.append(store.client.stream("Watch/Watch", iter(requests.get, None)))
+
+        for stream in streams:
+            missing = WATCHERS_PER_STREAM * MISSED_CHANGES
+            while missing > 0:
+                missing -= len(parse(next(stream))[11])
+            stack.callback(cast(Any, stream).cancel)
+
+
 def compaction(store: Store) -> None:
     store.write(store.random.sample(store.keys, len(store.keys)))
     revision = store.change_a_key()
@@ -164,6 +193,7 @@ OPERATIONS = {
     "txn-gets": Operation("Transaction of 100 gets", transaction_of_gets),
     "paging": Operation("Paging at an older revision", paging),
     "hashkv": Operation("HashKV", hash_kv),
+    "resume": Operation("1000 watchers resume", resume_watchers),
     "compaction": Operation("Compaction", compaction),
     "delete": Operation("Delete of all keys", delete_range),
     "keep-alive": Operation("Keep-alive", keep_alives),
@@ -220,8 +250,8 @@ def main() -> None:
     names = set(options.only.split(","))
     if unknown := names - set(OPERATIONS):
         parser.error(f"unknown operations: {', '.join(unknown)}")
-    if options.keys < KEYS_PER_PAGE or options.rounds < 1:
-        parser.error(f"--keys must be at least {KEYS_PER_PAGE}, and --rounds at least 1")
+    if options.keys < WATCHERS or options.rounds < 1:
+        parser.error(f"--keys must be at least {WATCHERS}, and --rounds at least 1")
 
     medians = measure(options.servers, names, options.keys, options.rounds)
     rows = [[title, *map(format_ms, times), f"{times[-1] / times[0]:.2f}"] for title, times in medians.items()]

@@ -143,6 +143,18 @@ SERVICES = """
     solder status || true
 """
 
+LAMP = """
+    solder gpio set b1/lamp on
+    solder gpio set b1/lamp off
+    solder gpio get b1/lamp
+    solder gpio list
+    http devices/b1/lamp --fail -X PUT -d on
+    solder service resolve store --wait 60s
+    solder service list
+    dig @127.0.0.1 -p 8600 store.solder.internal
+    solder status || true
+"""
+
 DEVICES = """
     solder gpio list
     solder gpio set b1/lamp on
@@ -317,6 +329,18 @@ def use_one_board(site: Site) -> Iterator[str]:
     yield "Restart"
 
 
+def use_one_board_with_a_lamp(site: Site) -> Iterator[str]:
+    site.erase()
+    board = site.boards[0]
+    # A single board does not listen for peers, so another program stands in for its service.
+    with site.spawn(board, sys.executable, "-m", "http.server", "2380"):
+        site.start(board, config=LAMP_CONFIG)
+        site.wait_for(board, "solder gpio get b1/lamp")
+        site.shell(board, LAMP)
+        time.sleep(IDLE_S)
+    yield "A lamp and a service on one board"
+
+
 def use_static_cluster(site: Site) -> Iterator[str]:
     """Forms a cluster with etcd's flags, without TLS."""
     site.erase()
@@ -370,7 +394,7 @@ def use_lamps_and_services(site: Site) -> Iterator[str]:
         site.start(board, config=LAMP_CONFIG)
         site.wait_for(first, f"solder gpio set {board.name}/lamp on")
     site.shell(second, "solder service resolve store --wait 60s; dig @127.0.0.1 -p 8600 store.solder.internal")
-    yield "A lamp and a service"
+    yield "Lamps and services on three boards"
 
     site.spawn(second, sys.executable, "-m", "http.server", "8080")
     site.shell(second, SERVICES)
@@ -412,6 +436,7 @@ def use_other_features(site: Site) -> Iterator[str]:
 # The most common uses come first.
 USES = [
     use_one_board,
+    use_one_board_with_a_lamp,
     use_static_cluster,
     use_invited_cluster,
     use_lamps_and_services,

@@ -1,10 +1,11 @@
-"""Tables that compare Solder's speed and disk writes with etcd's or Consul's."""
+"""Tables that compare Solder's speed and disk writes with those of etcd, NATS or Consul."""
 
 import discovery
 import failover
 import operations
-from bench import Benchmark, Results, measure_requests
-from harness import Figures, Server, loopback_addresses, markdown_table, running_cluster
+from bench import LOADS, Benchmark, Results, measure_requests
+from harness import Figures, Server, loopback_addresses, markdown_table, run_loadgen, running_cluster
+from nats_server import running_nats
 
 from tables.cells import compared, cpu_ratio, etcd_and
 
@@ -27,18 +28,28 @@ WORKLOADS = {
     3: {"put-c1": "Three members: put, 1 client", "put-c64": "Three members: put, 64 clients"},
 }
 
+NATS_WORKLOADS = {
+    "put-c1": "Put, 1 client",
+    "put-c64": "Put, 64 clients",
+    "get-c1": "Get from 100 keys, 1 client",
+    "get-c64": "Get from 100 keys, 64 clients",
+    "get-spread-c1": "Get from 100 000 keys, 1 client",
+    "get-spread-c64": "Get from 100 000 keys, 64 clients",
+}
+
 # Both servers get the same number of puts, so that they compact the same history.
 CARD_WORKLOADS = {
     "2000 puts, 1 client": "--total=2000 --clients=1",
     "20 000 puts, 16 clients": "--total=20000 --clients=16",
     "3000 puts of 4 KB, 16 clients": "--total=3000 --clients=16 --value-size=4096",
+    "3000 puts to keys of 1 KB, 16 clients": "--total=3000 --clients=16 --key-size=1000",
 }
 CARD_KEYS = 1000
 
 
-def request_cells(results: Results, load: str) -> list[str]:
+def request_cells(results: Results, load: str, rival: str = "etcd/grpc") -> list[str]:
     def medians(figure: str) -> tuple[float, float]:
-        return results.median(load, "etcd/grpc", figure), results.median(load, "Solder/grpc", figure)
+        return results.median(load, rival, figure), results.median(load, "Solder/grpc", figure)
 
     return [
         *compared("{:.0f}", *medians("per_second"), is_rate=True),
@@ -53,6 +64,28 @@ def requests(solder: str) -> str:
         results = Benchmark(etcd_and(solder), loads, nodes=nodes, rounds=ROUNDS, seconds=ROUND_S, skip=LABELS).run()
         rows += [[title, *request_cells(results, load)] for load, title in loads.items()]
     return markdown_table(["Requests per second", *LABELS, "etcd, p99", "Solder, p99", "CPU ratio"], rows)
+
+
+def nats(solder: str) -> str:
+    results = Results()
+    with running_nats() as theirs, running_cluster(Server("Solder", solder), loopback_addresses(1)) as ours:
+        contestants = [("NATS", theirs, "--nats"), ("Solder/grpc", ours, "--grpc")]
+        filled = set()
+        for name in NATS_WORKLOADS:
+            load = LOADS[name]
+            if load.reads and load.keys not in filled:
+                filled.add(load.keys)
+                for _, cluster, wire in contestants:
+                    fill = f"{wire} --op=fill --clients=256 --total={load.keys.count} {load.keys.flags}"
+                    run_loadgen(cluster.endpoints(), fill)
+                    cluster.wait_until_idle()
+
+            for label, cluster, wire in contestants * ROUNDS:
+                flags = f"{wire} {load.flags} --seconds={ROUND_S}"
+                results.record(name, label, measure_requests(cluster, flags, load.writes))
+
+    rows = [[title, *request_cells(results, name, "NATS")] for name, title in NATS_WORKLOADS.items()]
+    return markdown_table(["Requests per second", "NATS", "Solder", "NATS, p99", "Solder, p99", "CPU ratio"], rows)
 
 
 def large_operations(solder: str) -> str:

@@ -140,8 +140,8 @@ class House(contextlib.ExitStack):
             self.command(board, "service", "list")
 
 
-def measure_three_boards(solder: str) -> list[int]:
-    with Lan() as lan, House(solder, lan.add_boards(3)) as house:
+def measure_boards(solder: str, count: int) -> list[int]:
+    with Lan() as lan, House(solder, lan.add_boards(count)) as house:
         processes = [house.start_board(board) for board in house.boards]
         wait_until("all boards vote and serve DNS", house.is_ready, interval_s=0.5)
         return measure_use(processes, house.use)
@@ -150,8 +150,9 @@ def measure_three_boards(solder: str) -> list[int]:
 def resident(solder: str) -> str:
     servers = {
         "Mosquitto": measure_broker(),
-        "Solder alone": measure_alone(Server("Solder", solder)),
-        "Solder, one of three boards": measure_three_boards(solder),
+        "Solder alone, only keys": measure_alone(Server("Solder", solder)),
+        "Solder alone, with devices": measure_boards(solder, 1),
+        "Solder, one of three boards": measure_boards(solder, 3),
         "etcd alone": measure_alone(Server("etcd", etcd_binary())),
     }
     _, broker_bytes, _ = servers["Mosquitto"]

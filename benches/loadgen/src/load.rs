@@ -161,7 +161,7 @@ impl Tally {
     fn report(&mut self, plan: &Plan, elapsed: Duration) -> String {
         report::object(&[
             ("op", report::string(&format!("{:?}", plan.op).to_lowercase())),
-            ("wire", report::string(if plan.grpc { "grpc" } else { "http" })),
+            ("wire", report::string(&format!("{:?}", plan.wire).to_lowercase())),
             ("clients", plan.clients.to_string()),
             ("requests", self.successes.count().to_string()),
             ("errors", self.errors.to_string()),

@@ -1,4 +1,4 @@
-//! Closed-loop load generator for anything that serves the etcd v3 API.
+//! Closed-loop load generator for anything that serves the etcd v3 API, and for NATS.
 //!
 //! Every client keeps one request outstanding, so throughput and latency are measured together.
 //! Prints one JSON object on standard output.
@@ -11,6 +11,7 @@ mod hpack;
 mod http1;
 mod http2;
 mod load;
+mod nats;
 mod report;
 mod request;
 mod socket;
@@ -29,18 +30,25 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const USAGE: &str = "\
 Usage: loadgen [FLAGS]
 
-Servers:   --endpoints HOST:PORT,..  --grpc  --channels N
+Servers:   --endpoints HOST:PORT,..  --grpc  --nats  --channels N
 Load:      --op put|get|get-stale|range|txn|mixed|fill|watch  --clients N  --range N
 Duration:  --seconds N  --total N
 Keys:      --keyspace N  --prefix TEXT  --key-size BYTES  --value-size BYTES  --seed N
 Watches:   --watchers N  --watch-events N  --linger SECONDS";
 
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Wire {
+    Http,
+    Grpc,
+    Nats,
+}
+
 struct Plan {
     endpoints: Vec<String>,
-    grpc: bool,
+    wire: Wire,
     op: Op,
     clients: usize,
-    /// The number of connections that the gRPC clients share. Each HTTP client has its own
+    /// The number of connections that the gRPC or NATS clients share. Each HTTP client has its own
     /// connection.
     channels: usize,
     duration: Duration,
@@ -64,7 +72,7 @@ impl Default for Plan {
     fn default() -> Plan {
         Plan {
             endpoints: vec!["127.0.0.1:2379".into()],
-            grpc: false,
+            wire: Wire::Http,
             op: Op::Put,
             clients: 16,
             channels: 8,
@@ -87,8 +95,8 @@ impl Plan {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Plan> {
         let mut plan = Plan::default();
         while let Some(arg) = args.next() {
-            if arg == "--grpc" {
-                plan.grpc = true;
+            if arg == "--grpc" || arg == "--nats" {
+                plan.wire = if arg == "--grpc" { Wire::Grpc } else { Wire::Nats };
                 continue;
             }
             let (flag, value) = match arg.split_once('=') {
@@ -99,6 +107,10 @@ impl Plan {
         }
         if plan.clients == 0 || plan.channels == 0 || plan.keyspace == 0 {
             return Err("--clients, --channels and --keyspace must be at least 1".into());
+        }
+        let is_put_or_get = matches!(plan.op, Op::Put | Op::Get | Op::Mixed | Op::Fill);
+        if plan.wire == Wire::Nats && (!is_put_or_get || plan.watchers > 0) {
+            return Err("--nats supports only put, get, mixed and fill".into());
         }
         Ok(plan)
     }
@@ -139,9 +151,11 @@ fn run() -> Result<String> {
     }
 
     let plan = Plan::parse(std::env::args().skip(1))?;
-    match (plan.watchers, plan.grpc) {
-        (0, true) => load::run::<http2::Http2>(&plan, plan.channels.min(plan.clients)),
-        (0, false) => load::run::<http1::Http1>(&plan, plan.clients),
+    let shared_connections = plan.channels.min(plan.clients);
+    match (plan.watchers, plan.wire) {
+        (0, Wire::Grpc) => load::run::<http2::Http2>(&plan, shared_connections),
+        (0, Wire::Nats) => load::run::<nats::Nats>(&plan, shared_connections),
+        (0, Wire::Http) => load::run::<http1::Http1>(&plan, plan.clients),
         _ => watch::run(&plan),
     }
 }

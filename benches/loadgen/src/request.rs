@@ -40,6 +40,10 @@ impl Value {
     pub fn new(bytes: Vec<u8>) -> Value {
         Value { base64: BASE64_STANDARD.encode(&bytes), bytes }
     }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 pub struct Request<'a> {
