@@ -42,9 +42,9 @@ LAMP_CONFIG = """
 board = "rpi-zero-2w"
 gpio = "simulated"
 dns = "127.0.0.1:8600"
-devices.lamp = { line = "GPIO17", direction = "output" }
-devices.button = { line = "GPIO27" }
-service.store = { port = 2380 }
+devices.lamp = {{ line = "GPIO17", direction = "output" }}
+devices.button = {{ line = "GPIO27" }}
+service.store = {{ port = {service_port} }}
 """
 
 DEVICE_CONFIG = """
@@ -332,9 +332,8 @@ def use_one_board(site: Site) -> Iterator[str]:
 def use_one_board_with_a_lamp(site: Site) -> Iterator[str]:
     site.erase()
     board = site.boards[0]
-    # A single board does not listen for peers, so another program stands in for its service.
-    with site.spawn(board, sys.executable, "-m", "http.server", "2380"):
-        site.start(board, config=LAMP_CONFIG)
+    with site.spawn(board, sys.executable, "-m", "http.server", "8080"):
+        site.start(board, config=LAMP_CONFIG.format(service_port=8080))
         site.wait_for(board, "solder gpio get b1/lamp")
         site.shell(board, LAMP)
         time.sleep(IDLE_S)
@@ -391,7 +390,7 @@ def use_invited_cluster(site: Site) -> Iterator[str]:
 def use_lamps_and_services(site: Site) -> Iterator[str]:
     first, second, _ = site.boards
     for board in site.boards:
-        site.start(board, config=LAMP_CONFIG)
+        site.start(board, config=LAMP_CONFIG.format(service_port=2380))
         site.wait_for(first, f"solder gpio set {board.name}/lamp on")
     site.shell(second, "solder service resolve store --wait 60s; dig @127.0.0.1 -p 8600 store.solder.internal")
     yield "Lamps and services on three boards"

@@ -78,7 +78,7 @@ fn status_recommends_lazytime_for_a_card_until_it_is_set() {
     assert_eq!(status_condition_details(&server.cli(), "lazytime-off"), None, "not a card");
 
     server.kill();
-    server.write_config("card-endurance = \"30TB\"");
+    server.set_env("SOLDER_CARD_ENDURANCE", "30TB");
     server.start();
     let advice = server.wait_for_condition("lazytime-off").to_string();
     assert_contains(&advice, &format!("sudo mount -o remount,lazytime {}", disk.path().display()));

@@ -69,20 +69,19 @@ impl Controller {
     /// For tests. Call this when `poll` has returned no effects. It visits all devices, and returns
     /// an error if that makes any difference.
     pub fn audit(&mut self, now: Duration) -> Result<(), String> {
-        let states = |controller: &Controller| -> BTreeMap<_, _> {
-            let devices = controller.devices.iter();
-            devices.map(|(name, it)| (name.clone(), it.output().cloned())).collect()
-        };
-        let before = states(self);
+        let devices = self.devices.iter();
+        let before: Vec<_> =
+            devices.map(|(name, it)| (name.clone(), it.output().cloned())).collect();
         let wakeups = (self.devices.wakeups(), self.freshness.wakeups());
         let was_changed = self.take_changed();
 
         self.devices.wake_all();
-        let effects = self.poll(now);
+        let effects = self.run_passes(now, 1);
         if !effects.is_empty() {
             return Err(format!("a visit causes {effects:?}"));
         }
-        for ((name, before), after) in before.iter().zip(states(self).values()) {
+        for (name, before) in &before {
+            let (before, after) = (before.as_ref(), self.devices.output(name));
             if before != after {
                 return Err(format!("a visit changes {name} from\n{before:?} to\n{after:?}"));
             }

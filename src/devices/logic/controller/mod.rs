@@ -176,7 +176,11 @@ impl Controller {
     /// Applies all rules and timers, and returns what the caller must do.
     pub fn poll(&mut self, now: Duration) -> Vec<Effect> {
         self.detect_stall(now);
+        self.run_passes(now, QUIET_PASSES)
+    }
 
+    /// Runs passes until one has effects, or until `quiet_passes_max` in a row have had none.
+    fn run_passes(&mut self, now: Duration, quiet_passes_max: u32) -> Vec<Effect> {
         let mut quiet_passes = 0;
         let timer = loop {
             let mut timer = Deadlines::new(now);
@@ -187,7 +191,7 @@ impl Controller {
             }
 
             quiet_passes = if self.devices.has_latecomer() { 0 } else { quiet_passes + 1 };
-            if quiet_passes == QUIET_PASSES {
+            if quiet_passes == quiet_passes_max {
                 self.devices.sleep();
                 self.freshness.sleep();
                 break timer;

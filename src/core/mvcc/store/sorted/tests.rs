@@ -134,6 +134,7 @@ fn deleted_keys_count_against_a_slice_in_every_order() {
         read(&store, &count).expect("a count");
         let (_, slices) = read(&store, &count).expect("a count");
         assert!(slices <= 3, "the cached count took {slices} slices");
+    }
 }
 
 #[test]
