@@ -16,7 +16,6 @@
 //! has expired, and when the periodic verification finds that a client has changed the key.
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
 use std::time::{Duration, Instant};

@@ -10,8 +10,8 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::cli::Cli;
 use crate::require;
 
-/// Close to btrfs's minimum for separate data and metadata space. With `--mixed`, a smaller disk would
-/// work, but filling it would also use up the metadata space, and then any sync can fail.
+/// Close to btrfs's minimum for separate data and metadata space. With `--mixed`, a smaller disk
+/// would work, but filling it would also use up the metadata space, and then any sync can fail.
 const IMAGE_BYTES: u64 = 128 << 20;
 
 /// A mounted file system. Dropping it unmounts it.

@@ -375,7 +375,7 @@ impl MetricsWriter {
         let lifetime_s = wear.card_days().map(|days| days.saturating_mul(SECONDS_PER_DAY));
         metrics! { self,
             counter "solder_disk_written_bytes_total" = wear.own_bytes, "Bytes written to disk for the WAL and the database since Solder started.";
-            counter "solder_card_written_bytes_total" = wear.card_bytes, "Bytes written to the card or disk that holds the data, by the file system and all programs, since Solder started.";
+            counter "solder_card_written_bytes_total" = wear.card_bytes.unwrap_or(wear.own_bytes), "Bytes written to the card or disk that holds the data, by the file system and all programs, since Solder started.";
             optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_per_day(), "Bytes written to the card or disk per day, by the file system and all programs, averaged over the last week or since Solder started.";
             optional_gauge "solder_card_endurance_bytes" = wear.card_endurance_bytes, "Bytes that can be written to a new SD card (--card-endurance).";
             optional_gauge "solder_card_lifetime_seconds" = lifetime_s, "Estimated lifetime of a new SD card at the current write rate.";

@@ -67,8 +67,15 @@ const CLEAR_ABOVE_DAYS: u64 = 5 * YEAR_DAYS / 2;
 #[derive(Clone, Copy, Debug)]
 pub struct WriteSample {
     pub at: Instant,
-    pub card_bytes: u64,
+    /// `None`: the file system has no single device.
+    pub card_bytes: Option<u64>,
     pub own_bytes: u64,
+}
+
+impl WriteSample {
+    fn card_bytes_since(&self, earlier: &WriteSample) -> Option<u64> {
+        Some(self.card_bytes?.saturating_sub(earlier.card_bytes?))
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,10 +105,7 @@ fn sample(card: Option<&BlockDevice>) -> Option<WriteSample> {
         own_bytes += thread_written_bytes(&tasks, name)?;
     }
 
-    let card_bytes = match card {
-        Some(card) => card.disk_written_bytes()?,
-        None => own_bytes,
-    };
+    let card_bytes = card.and_then(BlockDevice::disk_written_bytes);
     Some(WriteSample { at: Instant::now(), card_bytes, own_bytes })
 }
 
@@ -150,7 +154,7 @@ impl WearMeter {
     pub(crate) fn new(options: Options, data_dir: &Path) -> WearMeter {
         let file = WEAR.file(data_dir);
         let days = file.load_if_intact().unwrap_or_default();
-        let card = BlockDevice::of(data_dir).filter(|card| card.disk_written_bytes().is_some());
+        let card = BlockDevice::of(data_dir);
         let first_sample = (options.sample)(card.as_ref());
 
         WearMeter {
@@ -168,15 +172,16 @@ impl WearMeter {
     pub(crate) fn measure(&self) -> Option<Wear> {
         let now = (self.options.sample)(self.card.as_ref())?;
         let last = self.last_sample.replace(Some(now)).unwrap_or(now);
+        let own_bytes = now.own_bytes.saturating_sub(last.own_bytes);
         self.record(Period {
             length: now.at.saturating_duration_since(last.at),
-            bytes: now.card_bytes.saturating_sub(last.card_bytes),
+            bytes: now.card_bytes_since(&last).unwrap_or(own_bytes),
         });
 
         let total = self.days.borrow().iter().copied().fold(Period::default(), Period::plus);
         Some(Wear {
             own_bytes: now.own_bytes,
-            card_bytes: now.card_bytes.saturating_sub(self.first_sample.unwrap_or(now).card_bytes),
+            card_bytes: now.card_bytes_since(&self.first_sample.unwrap_or(now)),
             period_bytes: total.bytes,
             period: total.length,
             card_endurance_bytes: self.options.card_endurance_bytes,
@@ -235,7 +240,7 @@ pub(crate) struct Wear {
     /// What the server has written since its start.
     pub(crate) own_bytes: u64,
     /// What has reached the card in that time.
-    pub(crate) card_bytes: u64,
+    pub(crate) card_bytes: Option<u64>,
     /// The bytes written to the card during `period`.
     period_bytes: u64,
     period: Duration,
@@ -274,11 +279,12 @@ impl Wear {
         }
 
         // Avoid showing seconds, so that the web UI does not get an update every second.
-        let total = format_size(self.card_bytes, SizeStyle::Plain);
+        let total = format_size(self.card_bytes.unwrap_or(self.own_bytes), SizeStyle::Plain);
+        let scope = if self.card_bytes.is_some() { ", including other programs" } else { "" };
         if self.period < MINUTE {
-            format!("{total} since Solder started")
+            format!("{total} since Solder started{scope}")
         } else {
-            format!("{total} since Solder started {period} ago")
+            format!("{total} since Solder started {period} ago{scope}")
         }
     }
 
@@ -320,8 +326,9 @@ fn format_lifetime(days: u64) -> String {
 }
 
 const WEAR_FIX: &str = "write values only when they change, and batch changes in one transaction. \
-    Other programs' writes count too, such as logs. Or move the data to a more durable disk (--data-dir). If the card's rated endurance is higher \
-    than --card-endurance, correct that setting";
+    The writes of other programs count too, such as logs. Or move the data to a more durable disk \
+    (--data-dir). If the card's rated endurance is higher than --card-endurance, correct that \
+    setting";
 
 /// Keeps the warning of this board's status up to date, and saves the measurement.
 pub async fn watch_wear(api: Rc<Api>) {
@@ -357,7 +364,13 @@ mod tests {
     const TB: u64 = 1000 * GB;
 
     fn wear(bytes: u64, period: Duration, card_endurance_bytes: Option<u64>) -> Wear {
-        Wear { own_bytes: 0, card_bytes: bytes, period_bytes: bytes, period, card_endurance_bytes }
+        Wear {
+            own_bytes: bytes,
+            card_bytes: None,
+            period_bytes: bytes,
+            period,
+            card_endurance_bytes,
+        }
     }
 
     #[test]
@@ -429,7 +442,7 @@ mod tests {
 
     /// Returns a meter whose clock and count are driven by `pass_day`.
     fn fake_meter(card_endurance_bytes: u64) -> WearMeter {
-        NOW.set(Some(WriteSample { at: Instant::now(), card_bytes: 0, own_bytes: 0 }));
+        NOW.set(Some(WriteSample { at: Instant::now(), card_bytes: None, own_bytes: 0 }));
         let card_endurance_bytes = Some(card_endurance_bytes);
         WearMeter::new(Options { card_endurance_bytes, sample: |_| NOW.get() }, Path::new(NO_DIR))
     }
@@ -439,7 +452,7 @@ mod tests {
         let before = NOW.get().expect("fake_meter has set the sample");
         NOW.set(Some(WriteSample {
             at: before.at + DAY,
-            card_bytes: before.card_bytes + bytes,
+            own_bytes: before.own_bytes + bytes,
             ..before
         }));
 

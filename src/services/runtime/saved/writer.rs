@@ -122,7 +122,7 @@ impl FileLayout {
         Ok(self)
     }
 
-    /// Appends a hidden record for each changed entry that has no record, and returns those records.
+    /// Appends a hidden record for each changed entry that has none, and returns those records.
     fn append_missing(
         &mut self,
         file: &File,

@@ -17,6 +17,7 @@ mod large_revisions;
 mod locks;
 mod private_keys;
 mod raw_values;
+mod resuming_watches;
 mod stream_memory;
 mod streams;
 mod watch_limit;

@@ -24,11 +24,15 @@ const SECONDS_PER_DAY: u64 = 86_400;
 fn sample_three_busy_days(_: Option<&BlockDevice>) -> Option<WriteSample> {
     static IS_FIRST_SAMPLE: AtomicBool = AtomicBool::new(true);
     if IS_FIRST_SAMPLE.swap(false, Ordering::Relaxed) {
-        return Some(WriteSample { at: Instant::now(), card_bytes: 5, own_bytes: 0 });
+        return Some(WriteSample { at: Instant::now(), card_bytes: Some(5), own_bytes: 0 });
     }
 
     let three_days = Duration::from_secs(3 * SECONDS_PER_DAY);
-    Some(WriteSample { at: Instant::now() + three_days, card_bytes: 180_000_000_005, own_bytes: 7 })
+    Some(WriteSample {
+        at: Instant::now() + three_days,
+        card_bytes: Some(180_000_000_005),
+        own_bytes: 7,
+    })
 }
 
 /// The rate is slightly below 60 GB, because the test's own running time counts too.
@@ -73,7 +77,7 @@ fn reports_only_the_total_shortly_after_the_start() {
     let sample = |_: Option<&BlockDevice>| {
         static IS_FIRST_SAMPLE: AtomicBool = AtomicBool::new(true);
         let bytes = if IS_FIRST_SAMPLE.swap(false, Ordering::Relaxed) { 0 } else { 5_000_000 };
-        Some(WriteSample { at: Instant::now(), card_bytes: bytes, own_bytes: bytes })
+        Some(WriteSample { at: Instant::now(), card_bytes: Some(bytes), own_bytes: bytes })
     };
     let wear = WearOptions { card_endurance_bytes: Some(1 << 30), sample };
     let server = ApiFixture::with_options(Options { wear, ..Options::default() });

@@ -59,6 +59,8 @@ pub(crate) struct SimBoard {
     pub(crate) epoch: u64,
     /// How the previous process ended, or `None` before the first exit.
     pub(crate) last_exit: Option<Exit>,
+    /// No process has synced since the last unclean exit, so the last command may be unknown.
+    pub(crate) is_recovering: bool,
 
     /// The last revision in this board's local store.
     pub(crate) applied_revision: usize,

@@ -183,6 +183,7 @@ impl World {
         let board = &mut self.boards[board_id];
         board.process = None;
         board.last_exit = Some(exit);
+        board.is_recovering |= exit != Exit::Stop;
         board.epoch += 1;
 
         // The WAL records that an entry is committed only together with a later entry. After an

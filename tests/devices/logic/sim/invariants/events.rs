@@ -122,6 +122,7 @@ impl World {
     fn must_restore_lamp(&self, board_id: BoardId) -> bool {
         let board = &self.boards[board_id];
         board.last_exit == Some(Exit::Stop)
+            && !board.is_recovering
             && !board.faults.has_had_broken_drivers()
             && self.commands_for(board_id, "lamp").into_iter().all(Command::has_succeeded)
     }
