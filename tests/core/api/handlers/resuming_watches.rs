@@ -29,7 +29,7 @@ fn watches_of_different_keys_get_several_missed_events_in_a_message() {
     let mut versions = vec![0; WATCHES];
     let mut messages = 0;
     while versions.iter().any(|&version| version < MISSED_CHANGES as i64) {
-        let message = stream.message();
+        let (message, _) = stream.multi_chunk_message();
         let index = int64(&message["result"]["watch_id"]) as usize - 1;
         let events = items(&message["result"]["events"]);
         messages += usize::from(!events.is_empty());
