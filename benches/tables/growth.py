@@ -54,9 +54,9 @@ class Board:
         return json.loads(self.request("POST", f"/v3/{path}", json.dumps(request)))
 
     def put_all(self, pairs: list[tuple[str, str]]) -> None:
-        for start in range(0, len(pairs), 100):
-            puts = [{"key": encode(key.encode()), "value": encode(value.encode())} for key, value in pairs[start:][:100]]
-            self.call("kv/txn", success=[{"request_put": put} for put in puts])
+        puts = [{"request_put": {"key": encode(key.encode()), "value": encode(value.encode())}} for key, value in pairs]
+        for start in range(0, len(puts), operations.KEYS_PER_TRANSACTION):
+            self.call("kv/txn", success=puts[start : start + operations.KEYS_PER_TRANSACTION])
 
     def wait_for_keys(self, prefix: str, count: int) -> None:
         def has_keys() -> bool:
