@@ -16,7 +16,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use solder_base::types::{Error, KeyRev, Revision};
+use solder_base::types::{Bytes, Error, KeyRev, Revision};
 use solder_mvcc::store::{KeySet, ReadError, RevRecord, SliceLimits, Store, StoreError};
 use solder_mvcc::watch::{KeyInterest, Scan};
 
@@ -35,7 +35,7 @@ const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 32 << 10 };
 
 /// Watchers of different keys each get only a part of a slice. So that they still get several
 /// events in a message, a scan reads one slice for this many ranges, up to the size of a report.
-const RANGES_PER_SLICE: usize = 32;
+const RANGES_PER_SLICE: usize = 4;
 
 /// One change, and the previous value if a watcher wants it and there was one.
 pub(crate) struct RawEvent {
@@ -90,7 +90,8 @@ impl WatchFeed {
 
         let limits =
             SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
-        let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
+        let reader =
+            HistoryReader { store, interest: &self.interest, keys: None, include_compacted: false };
         let from = KeyRev { main: previously_seen_to.next(), sub: 0 };
         let (events, next) = match reader.read(from, limits) {
             Ok(read) => read,
@@ -136,6 +137,8 @@ impl RawEvent {
 struct HistoryReader<'a> {
     store: &'a Store,
     interest: &'a KeyInterest,
+    /// The only keys within `interest` to read.
+    keys: Option<&'a [Bytes]>,
     /// Also read compacted history that has not been removed yet.
     include_compacted: bool,
 }
@@ -143,6 +146,10 @@ struct HistoryReader<'a> {
 impl KeySet for HistoryReader<'_> {
     fn contains(&self, key: &[u8]) -> bool {
         self.interest.contains(key)
+    }
+
+    fn listed(&self) -> Option<&[Bytes]> {
+        self.keys
     }
 }
 
@@ -215,7 +222,7 @@ pub(crate) fn read_remaining(
     interest: &KeyInterest,
     from: KeyRev,
 ) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
-    HistoryReader { store, interest, include_compacted: true }.read(from, SLICE_LIMITS)
+    HistoryReader { store, interest, keys: None, include_compacted: true }.read(from, SLICE_LIMITS)
 }
 
 /// A history scan requested by the hub. The result goes into the inbox, in order with the reports
@@ -250,13 +257,14 @@ impl Query for ScanQuery {
         let include_compacted = scan.reads_pinned();
 
         // `read` selects the events of this scan. `interest` selects those of all later reports.
-        let Scan { from, read, ranges, interest, compacted, pinned_from } = scan;
+        let Scan { from, read, keys, ranges, interest, compacted, pinned_from } = scan;
         store_thread.watch_feed.interest = interest;
         // Release the compacted history that no watcher needs any more.
         store_thread.pin_needed_history(compacted, pinned_from, from.main);
 
+        let store = store_thread.store();
         let reader =
-            HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
+            HistoryReader { store, interest: &read, keys: keys.as_deref(), include_compacted };
         match reader.read(from, scan_limits(ranges)) {
             Ok(slice) => store_thread.report(ThreadReport::Scanned(Ok(slice))),
             Err(ReadError::Refused(Error::Compacted(at))) => {

@@ -15,7 +15,7 @@
 
 use std::cmp::Reverse;
 
-use solder_base::types::{KeyRev, LeaseId};
+use solder_base::types::{KeyRev, LeaseId, Revision};
 
 use super::format::{self, Version};
 use super::layer::{LayerRow, PendingLayers};
@@ -140,14 +140,32 @@ impl<'a> View<'a> {
         versions: &[u8],
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
-        // An interrupted flush may have added versions to a database row. They come after
-        // `last_visible`, the last change that was completely flushed, and must be ignored. The
-        // limit must not apply to the rows of pending layers, which all start after it.
-        let last_visible = self.base.state();
-        let is_from_database = first <= last_visible;
-        let at = if is_from_database { at.min(last_visible) } else { at };
+        Versions::parse(first, versions)?.at(at.min(self.last_visible_in(first)))
+    }
 
-        Versions::parse(first, versions)?.at(at)
+    /// The last position that counts in the row of `keys` that starts at `first`.
+    ///
+    /// An interrupted flush may have added versions to a database row. They come after the last
+    /// change that was completely flushed, and must be ignored. The limit must not apply to the
+    /// rows of pending layers, which all start after it.
+    pub(super) fn last_visible_in(&self, first: KeyRev) -> KeyRev {
+        let last_flushed = self.base.state();
+        if first <= last_flushed { last_flushed } else { KeyRev::end_of(Revision(i64::MAX)) }
+    }
+
+    /// The rows of a key from old to new, starting with the one that covers `from`. The rows of
+    /// earlier keys follow.
+    pub(super) fn version_rows_from(
+        &self,
+        prefix: &[u8],
+        from: KeyRev,
+    ) -> Result<MergedRows<'a>, StoreError> {
+        let position = format::with_rev(prefix.to_vec(), from);
+        let end = match self.seek_version(&position)? {
+            Some((row, _)) if row.starts_with(prefix) => [row, &[0]].concat(),
+            _ => position,
+        };
+        self.scan_before(Table::Keys, &end)
     }
 
     /// The version of `key` at position `at`, or `None` if the key does not exist there.

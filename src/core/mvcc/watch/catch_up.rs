@@ -24,13 +24,16 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::types::{KeyRange, KeyRev, Revision};
+use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 
 use super::hub::start_of;
-use super::index::WatcherSlot;
+use super::index::{GroupSlot, WatcherSlot};
 use super::slice::ActiveSlice;
 use super::turns::ScanTurn;
 use super::{Hub, HubEvent, KeyInterest, StreamId};
+
+/// The most keys that a scan lists. For more, one pass over the whole history is cheaper.
+const LISTED_KEYS_MAX: usize = 256;
 
 /// A request to the store: read one slice of the changes that `read` covers, starting at `from`.
 /// From then on, the store also passes on newly applied changes that `interest` covers.
@@ -38,6 +41,8 @@ use super::{Hub, HubEvent, KeyInterest, StreamId};
 pub struct Scan {
     pub from: KeyRev,
     pub read: KeyInterest,
+    /// If only a few single keys are wanted, this sorted list narrows `read` to them.
+    pub keys: Option<Vec<Bytes>>,
     /// The number of different key ranges that share the slice.
     pub ranges: usize,
     pub interest: KeyInterest,
@@ -50,6 +55,12 @@ pub struct Scan {
 }
 
 impl Scan {
+    /// Returns whether the scan reads everything that such a watch needs.
+    pub(super) fn covers(&self, range: &KeyRange, prev_kv: bool) -> bool {
+        let lists = |keys: &Vec<Bytes>| range.is_single() && keys.binary_search(&range.key).is_ok();
+        self.read.covers(range, prev_kv) && self.keys.as_ref().is_none_or(lists)
+    }
+
     /// Returns whether the scan reads compacted history, too.
     pub fn reads_pinned(&self) -> bool {
         self.pinned_from.is_some_and(|pinned_from| self.from.main >= pinned_from)
@@ -95,8 +106,7 @@ impl<E> Default for CatchUp<E> {
 
 impl<E: HubEvent> CatchUp<E> {
     pub(super) fn held_bytes(&self) -> u64 {
-        let Some(active) = &self.slice else { return 0 };
-        active.slice.events.iter().map(HubEvent::weight_bytes).sum()
+        self.slice.as_ref().map_or(0, |active| active.bytes)
     }
 
     pub(super) fn held_events(&self) -> usize {
@@ -162,6 +172,7 @@ impl<E: HubEvent> Hub<E> {
         let scan = Scan {
             from,
             read,
+            keys: self.listed_keys(&groups),
             ranges: groups.len(),
             interest: self.interest.keys.clone(),
             compacted: self.compacted,
@@ -173,6 +184,17 @@ impl<E: HubEvent> Hub<E> {
         self.pins.store_has_pin = scan.pinned_from.is_some();
         self.catch_up.in_flight = Some(scan.clone());
         Some(scan)
+    }
+
+    fn listed_keys(&self, groups: &BTreeSet<GroupSlot>) -> Option<Vec<Bytes>> {
+        let ranges = groups.iter().map(|&group| self.index.range(group));
+        if groups.len() > LISTED_KEYS_MAX || !ranges.clone().all(KeyRange::is_single) {
+            return None;
+        }
+
+        let mut keys: Vec<Bytes> = ranges.map(|range| range.key.clone()).collect();
+        keys.sort_unstable();
+        Some(keys)
     }
 
     /// The watchers that are behind and wait, with their cursors.

@@ -31,6 +31,8 @@ pub(super) struct ActiveSlice<E> {
     pub(super) slice: ScanSlice<E>,
     /// The positions of the events, ordered by key. A watcher need not search the whole slice.
     by_key: Vec<usize>,
+    /// The weight of all events.
+    pub(super) bytes: u64,
     /// The number of watchers that are `InSlice`.
     readers: u32,
     /// When the slice arrived, or a watcher last took its part.
@@ -41,7 +43,8 @@ impl<E: HubEvent> ActiveSlice<E> {
     fn new(slice: ScanSlice<E>, now: Duration) -> ActiveSlice<E> {
         let mut by_key: Vec<usize> = (0..slice.events.len()).collect();
         by_key.sort_by_key(|&position| &slice.events[position].key()[..]);
-        ActiveSlice { slice, by_key, readers: 0, last_read: now }
+        let bytes = slice.events.iter().map(E::weight_bytes).sum();
+        ActiveSlice { slice, by_key, bytes, readers: 0, last_read: now }
     }
 
     /// The events in a range from `cursor` on, ordered by key.
@@ -72,7 +75,7 @@ impl<E: HubEvent> Hub<E> {
             let watcher = &self.watchers[slot];
             let range = self.index.range(watcher.group);
             // A watcher that was added after the scan began may not be covered by it.
-            if cursor < scan.from || !scan.read.covers(range, watcher.filter.prev_kv) {
+            if cursor < scan.from || !scan.covers(range, watcher.filter.prev_kv) {
                 continue;
             }
 

@@ -270,6 +270,7 @@ fn run_all_reads(store: &Store) {
 
     for position in [KeyRev::new(5, 0), KeyRev::end_of(store.revision())] {
         let _ = store.history(position, &KeyRange::all(), READ_LIMITS);
+        let _ = store.history(position, &KeyRange::single("a"), READ_LIMITS);
         let _ = store.record(position);
         let _ = store.get(b"a", position);
         let _ = store.get(b"d", position);

@@ -201,6 +201,12 @@ fn visible_state(store: &Store) -> String {
     }
 
     let history = store.history(KeyRev::new(1, 0), &KeyRange::all(), one_slice).unwrap();
+    // The history of a single key comes from the index.
+    if let Some(last) = history.events.last() {
+        let key = KeyRange::single(last.key.clone());
+        let events = store.history(KeyRev::new(1, 0), &key, one_slice).unwrap().events;
+        assert!(events.iter().eq(history.events.iter().filter(|event| event.key == last.key)));
+    }
     let hash = hash_at(store, store.revision(), one_slice).unwrap();
     let slice = store.transfer_slice(KeyRev::default(), one_slice.bytes).unwrap();
     let tail = store.transfer_tail().unwrap();

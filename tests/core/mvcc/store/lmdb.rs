@@ -275,8 +275,9 @@ fn never_returns_a_corrupt_record() {
     let error = store.get(b"b", KeyRev::end_of(store.revision())).unwrap_err();
     assert!(matches!(error, ReadError::Store(StoreError::Corrupt { .. })), "{error}");
     assert_contains(&error.to_string(), "revision 3.0");
-    // Even a history read for another key fails, because it scans all records of revision 3.
-    assert!(store.history(KeyRev::new(3, 0), &KeyRange::single("x"), LIMITS).is_err());
+    // Even a history read for another range fails, because it scans all records of revision 3.
+    assert!(store.history(KeyRev::new(3, 0), &KeyRange::prefix(b"x"), LIMITS).is_err());
+    assert!(store.history(KeyRev::new(3, 0), &KeyRange::single("b"), LIMITS).is_err());
     assert!(store.transfer_slice(KeyRev::default(), 1 << 20).is_err());
     assert!(store.hash(&mut store.hash_at(LATEST).unwrap(), LIMITS).is_err());
 }

@@ -15,6 +15,7 @@ mod format;
 mod gc;
 mod integrity;
 mod interrupted_flush;
+mod key_history;
 mod lmdb;
 mod lmdb_space;
 mod model;

@@ -72,7 +72,7 @@ impl FakeStore {
     /// Reports as many whole revisions as fit into `publish_limit`.
     fn report_changes_from(&mut self, first: Revision) {
         let ScanSlice { mut events, next: first_unread } =
-            self.read(revision_start(first), &self.watched_keys, self.publish_limit);
+            self.read(revision_start(first), &self.watched_keys, None, self.publish_limit);
 
         let complete_through = previous(first_unread.main);
         events.retain(|event| event.rev.main <= complete_through);
@@ -95,7 +95,7 @@ impl FakeStore {
         self.retention.release_unneeded(scan);
 
         let result = if self.retention.allows(scan) {
-            Ok(self.read(scan.from, &scan.read, self.scan_limit))
+            Ok(self.read(scan.from, &scan.read, scan.keys.as_deref(), self.scan_limit))
         } else {
             Err(self.retention.compacted())
         };
@@ -111,11 +111,18 @@ impl FakeStore {
     }
 
     /// Returns up to `limit` events for these keys, and the position to continue from.
-    fn read(&self, from: KeyRev, keys: &KeyInterest, limit: usize) -> ScanSlice<Event> {
+    fn read(
+        &self,
+        from: KeyRev,
+        keys: &KeyInterest,
+        listed: Option<&[Bytes]>,
+        limit: usize,
+    ) -> ScanSlice<Event> {
         let mut events = Vec::new();
         for (position, change) in &self.history {
             let is_wanted = keys.events.as_ref().is_some_and(|range| range.contains(&change.key));
-            if *position < from || !is_wanted {
+            let is_listed = listed.is_none_or(|listed| listed.contains(&change.key));
+            if *position < from || !is_wanted || !is_listed {
                 continue;
             }
             if events.len() >= limit {

@@ -9,10 +9,11 @@
 //! parts, and is *partly applied* in between.
 
 use solder_base::types::{
-    Bytes, DeleteOutcome, Error, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome, RangeAt,
+    Bytes, DeleteOutcome, Error, KeyRange, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome, RangeAt,
 };
 use solder_mvcc::store::{
-    RangeCursor, RangeTotals, ReadError, RecordRef, RevRecord, SliceLimits, Store, check_range,
+    KeySet, RangeCursor, RangeTotals, ReadError, RecordRef, RevRecord, SliceLimits, Store,
+    check_range,
 };
 use test_support::store::StoreExt as _;
 
@@ -162,18 +163,14 @@ impl Driver {
             return;
         }
 
-        let mut events = Vec::new();
-        let mut cursor = start;
-        loop {
-            let slice = store.history(cursor, &range, limits).unwrap();
-            events.extend(slice.events);
-            if slice.done {
-                break;
-            }
-            assert!(slice.next > cursor, "no progress at {cursor}");
-            cursor = slice.next;
-        }
+        let events = whole_history(store, start, &range, limits);
         assert_eq!(events, self.model.history(start, &range), "{range:?} from {start}");
+
+        let keys = ListedKeys((0..3).map(|_| self.generator.key_range().key).collect());
+        let mut expected = self.model.history(start, &KeyRange::all());
+        expected.retain(|event| keys.contains(&event.key));
+        let events = whole_history(store, start, &keys, limits);
+        assert_eq!(events, expected, "{:?} from {start}", keys.0);
     }
 
     fn check_leases(&mut self, store: &Store) {
@@ -262,5 +259,36 @@ fn read_lease_keys(store: &Store, id: LeaseId, page_size: usize) -> Vec<Bytes> {
         if is_last_page {
             return keys;
         }
+    }
+}
+
+struct ListedKeys(Vec<Bytes>);
+
+impl KeySet for ListedKeys {
+    fn contains(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|listed| listed[..] == *key)
+    }
+
+    fn listed(&self) -> Option<&[Bytes]> {
+        Some(&self.0)
+    }
+}
+
+fn whole_history(
+    store: &Store,
+    start: KeyRev,
+    keys: &impl KeySet,
+    limits: SliceLimits,
+) -> Vec<RevRecord> {
+    let mut events = Vec::new();
+    let mut cursor = start;
+    loop {
+        let slice = store.history(cursor, keys, limits).unwrap();
+        events.extend(slice.events);
+        if slice.done {
+            return events;
+        }
+        assert!(slice.next > cursor, "no progress at {cursor}");
+        cursor = slice.next;
     }
 }
