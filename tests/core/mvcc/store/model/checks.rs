@@ -33,7 +33,10 @@ impl Driver {
 
         match self.generator.rng.u8(..9) {
             0..=4 => self.check_range_request(store),
-            5 | 6 => self.check_history(store),
+            5 | 6 => {
+                self.check_history(store);
+                self.check_listed_history(store);
+            }
             7 => {
                 self.check_leases(store);
                 self.check_members_and_alarms(store);
@@ -142,11 +145,14 @@ impl Driver {
 
     fn check_get(&mut self, store: &Store) {
         let key = self.generator.key_range().key;
-        let at = self.generator.position(self.model.revision);
+        // A later position would see the changes of a partly applied entry. No client reads there.
+        let latest = KeyRev::end_of(self.model.revision);
+        let at = self.generator.position(self.model.revision).min(latest);
 
         match store.get(&key, at) {
             Ok(record) => assert_eq!(record.as_ref(), self.model.get(&key, at), "{key:?} at {at}"),
-            Err(ReadError::Refused(Error::Compacted(_))) if at.main < self.model.compacted => {}
+            Err(ReadError::Refused(Error::Compacted(_)))
+                if at < KeyRev::end_of(self.model.compacted) => {}
             Err(error) => panic!("{key:?} at {at}: {error}"),
         }
     }
@@ -165,8 +171,15 @@ impl Driver {
 
         let events = whole_history(store, start, &range, limits);
         assert_eq!(events, self.model.history(start, &range), "{range:?} from {start}");
+    }
 
-        let keys = ListedKeys((0..3).map(|_| self.generator.key_range().key).collect());
+    /// Mostly reads all history that is left, so that it takes several slices.
+    fn check_listed_history(&mut self, store: &Store) {
+        let keys = ListedKeys((0..8).map(|_| self.generator.key_range().key).collect());
+        let limits = self.generator.slice_limits();
+        let oldest = KeyRev { main: self.model.compacted, sub: 0 };
+        let start = self.generator.position(self.model.revision).max(oldest);
+
         let mut expected = self.model.history(start, &KeyRange::all());
         expected.retain(|event| keys.contains(&event.key));
         let events = whole_history(store, start, &keys, limits);

@@ -99,15 +99,15 @@ impl Generator {
     pub(super) fn revision(&mut self, latest: Revision) -> Revision {
         match self.rng.u8(..6) {
             0 => Revision(self.rng.i64(-1..latest.0 + 3)),
-            1 => Revision(self.rng.i64(..latest.0 + 1)),
-            2 => Revision((latest.0 - self.rng.i64(..6)).max(0)),
+            1 => Revision(self.rng.i64(0..latest.0 + 1)),
+            2 => Revision((latest.0 - self.rng.i64(0..6)).max(0)),
             _ => Revision(0),
         }
     }
 
     /// Returns a position in history, up to one revision in the future.
     pub(super) fn position(&mut self, latest: Revision) -> KeyRev {
-        KeyRev::new(self.rng.i64(..latest.0 + 2), self.rng.u32(..2))
+        KeyRev::new(self.rng.i64(0..latest.0 + 2), self.rng.u32(..2))
     }
 
     /// Each limit is either tiny, or too large to matter.
@@ -197,9 +197,9 @@ impl Generator {
 
     fn compare(&mut self, latest: Revision) -> Compare {
         let value = match self.rng.u8(..5) {
-            0 => CompareValue::Version(self.rng.i64(..4)),
-            1 => CompareValue::Create(Revision(self.rng.i64(..latest.0 + 1))),
-            2 => CompareValue::Mod(Revision(self.rng.i64(..latest.0 + 1))),
+            0 => CompareValue::Version(self.rng.i64(0..4)),
+            1 => CompareValue::Create(Revision(self.rng.i64(0..latest.0 + 1))),
+            2 => CompareValue::Mod(Revision(self.rng.i64(0..latest.0 + 1))),
             3 => CompareValue::Value(self.value()),
             _ => CompareValue::Lease(self.lease_or_none()),
         };
@@ -228,7 +228,7 @@ impl Generator {
         match self.rng.u8(..8) {
             0 => Revision(self.rng.i64(-2..latest.0 + 3)),
             1 => latest,
-            _ => Revision(compacted.0 + self.rng.i64(..(latest.0 - compacted.0) / 2 + 2)),
+            _ => Revision(compacted.0 + self.rng.i64(0..(latest.0 - compacted.0) / 2 + 2)),
         }
     }
 
