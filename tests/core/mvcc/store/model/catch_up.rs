@@ -352,7 +352,11 @@ impl CatchUpSim {
         assert_eq!(receiver.receive_mark(), None);
         assert_eq!(receiver.applied(), tail.at);
         assert_eq!(receiver.applied(), sender.applied());
-        assert_eq!(receiver.state_hash(), self.driver.log.state_hash_after(tail.at.index));
+        assert_eq!(receiver.state_hash(), sender.state_hash());
+        // The log has no hash for a store that has applied nothing.
+        if tail.at.index.0 > 0 {
+            assert_eq!(receiver.state_hash(), self.driver.log.state_hash_after(tail.at.index));
+        }
         assert_eq!(receiver.transfer_tail().unwrap(), *tail);
         assert_eq!(full_history(receiver), full_history(sender));
         assert_eq!(hash_at(receiver, LATEST, LIMITS), hash_at(sender, LATEST, LIMITS));
