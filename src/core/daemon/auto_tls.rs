@@ -14,13 +14,12 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use solder_base::blocking::unblock;
 use solder_base::input::Url;
 use solder_base::system::{host_name, sync_directory, write_atomic};
-use solder_base::tls::{self, Clock, Validity};
+use solder_base::tls::{self, Clock, Validity, crypto_provider};
 use solder_base::types::pause_point;
 use solder_cluster::board::addresses;
 use solder_cluster::member::Member;
@@ -156,7 +155,7 @@ fn has_ipv4(addresses: &[IpAddr]) -> bool {
 fn stored_validity(files: &ClientTls) -> Option<Validity> {
     let chain = tls::read_certificates(&files.cert).ok()?;
     let key = tls::read_private_key(&files.key).ok()?;
-    let pair = CertifiedKey::from_der(chain, key, &ring::default_provider()).ok()?;
+    let pair = CertifiedKey::from_der(chain, key, &crypto_provider()).ok()?;
     Validity::parse(pair.cert.first()?)
 }
 

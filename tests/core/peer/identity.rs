@@ -17,10 +17,10 @@ use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use solder_base::tls::crypto_provider;
 use solder_base::types::NodeId;
 use solder_peer::{IdentityError, TlsIdentity, Validity};
 use tempfile::tempdir;
@@ -228,14 +228,14 @@ impl StandardVerifier {
     }
 
     fn accepts_server(&self, certificate: &CertificateDer<'_>, host: &str) -> bool {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let builder = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider);
         let name = ServerName::try_from(host).unwrap();
         builder.build().unwrap().verify_server_cert(certificate, &[], &name, &[], self.now).is_ok()
     }
 
     fn accepts_client(&self, certificate: &CertificateDer<'_>) -> bool {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let builder = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider);
         builder.build().unwrap().verify_client_cert(certificate, &[], self.now).is_ok()
     }

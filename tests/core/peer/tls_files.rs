@@ -30,6 +30,8 @@ use super::fixture::{
     options, start_error,
 };
 
+use solder_base::tls::crypto_provider;
+
 const VALID_YEARS: Range<i32> = 2020..2060;
 
 /// A CA that writes the files of each member to its own temporary directory.
@@ -81,7 +83,7 @@ impl TestCa {
     fn anonymous_client_config(&self) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots)

@@ -9,9 +9,7 @@
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -20,7 +18,10 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::{CertificateFilter, ChainFilter as _, Role, check_usable, roots, verification_time};
+use super::{
+    CertificateFilter, ChainFilter as _, Role, check_usable, crypto_provider, roots,
+    verification_time,
+};
 
 /// Checks the certificates of clients.
 #[derive(Debug)]
@@ -38,7 +39,7 @@ pub struct ClientVerifier {
 impl ClientVerifier {
     /// `is_optional` also accepts clients without a certificate.
     pub fn new(roots: Arc<RootCertStore>, is_optional: bool) -> Result<ClientVerifier, Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let algorithms = provider.signature_verification_algorithms;
         let trusted_subjects = roots.subjects();
 

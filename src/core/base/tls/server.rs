@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
 use rustls::{Error, ServerConfig};
 
-use super::{CertificateFilter, CipherSuites, ClientVerifier, Clock, signing_roots};
+use super::{
+    CertificateFilter, CipherSuites, ClientVerifier, Clock, crypto_provider, signing_roots,
+};
 
 /// The TLS settings of a listener for clients.
 pub struct ServerTlsSettings {
@@ -72,10 +74,8 @@ pub fn server_config(
     cipher_suites: CipherSuites,
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
-    let provider = Arc::new(CryptoProvider {
-        cipher_suites: cipher_suites.to_vec(),
-        ..ring::default_provider()
-    });
+    let provider =
+        Arc::new(CryptoProvider { cipher_suites: cipher_suites.to_vec(), ..crypto_provider() });
     let builder = ServerConfig::builder_with_details(provider, Arc::new(clock))
         .with_protocol_versions(&cipher_suites.versions())?;
     let builder = match verifier {

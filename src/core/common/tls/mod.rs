@@ -20,6 +20,13 @@ pub use self::trust::{ClientCertificate, Trust};
 pub use self::verifier::{ChainFilter, ServerVerifier};
 pub use self::x509::{Role, Validity, check_usable};
 
+/// The cryptography of all connections. rustls has deprecated this provider, because it has no
+/// post-quantum algorithms. Its replacement, aws-lc-rs, makes the binary and its memory larger.
+#[expect(deprecated)]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// The TLS versions that a connection may use.
 type Versions = &'static [&'static rustls::SupportedProtocolVersion];
 

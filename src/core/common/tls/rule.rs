@@ -14,11 +14,11 @@ use std::sync::Arc;
 use ::ring::digest::{SHA256, digest};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error, OtherError, RootCertStore};
 
 use super::clock::verification_time;
+use super::crypto_provider;
 use super::handover::key_history;
 
 /// A name that every board's HTTPS certificate has in addition to the board's own names. It lets a
@@ -130,7 +130,7 @@ pub(super) struct CaSet {
 
 impl CaSet {
     pub(super) fn new(roots: Arc<RootCertStore>) -> Result<CaSet, Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let webpki = WebPkiServerVerifier::builder_with_provider(roots, provider)
             .build()
             .map_err(|error| Error::General(error.to_string()))?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -20,7 +20,7 @@ use rustls::{
 
 use super::rule::{CaSet, Presented, TrustRule};
 use super::x509::{Role, check_usable};
-use super::{ClientCertificate, Clock, Versions};
+use super::{ClientCertificate, Clock, Versions, crypto_provider};
 
 /// Rejects some of the certificates that are otherwise trusted, such as revoked ones.
 pub trait ChainFilter: fmt::Debug + Send + Sync {
@@ -52,7 +52,7 @@ impl ServerVerifier {
 
     fn without_rule() -> ServerVerifier {
         ServerVerifier {
-            provider: Arc::new(ring::default_provider()),
+            provider: Arc::new(crypto_provider()),
             rule: None,
             listed: Vec::new(),
             filter: None,
