@@ -14,6 +14,8 @@ use std::str::Lines;
 use solder_base::input;
 use toml::Value;
 
+use crate::repair::is_comment;
+
 /// Returns the file's lines with nested keys moved to the top level. The number of lines stays the
 /// same, to keep line numbers in errors correct.
 pub(crate) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
@@ -22,8 +24,13 @@ pub(crate) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
 
     let mut lines = file.lines();
     while let Some(line) = lines.next() {
+        if is_comment(line) {
+            flattened.push(Cow::Borrowed(line));
+            continue;
+        }
+
         // A top-level line ends the current section, and may begin another.
-        let is_top_level = !is_indented(line) && !line.is_empty() && !line.starts_with('#');
+        let is_top_level = !is_indented(line) && !line.is_empty();
         if is_top_level {
             prefix = key_without_value(line).and_then(section_prefix);
         }
@@ -56,10 +63,8 @@ fn flatten_line<'a>(line: &'a str, prefix: Option<&str>) -> Cow<'a, str> {
         return Cow::Borrowed("");
     }
 
-    let text = line.trim_start();
-    let is_nested_key = is_indented(line) && !text.starts_with('#');
     match prefix {
-        Some(prefix) if is_nested_key => Cow::Owned(format!("{prefix}{text}")),
+        Some(prefix) if is_indented(line) => Cow::Owned(format!("{prefix}{}", line.trim_start())),
         _ => Cow::Borrowed(line),
     }
 }

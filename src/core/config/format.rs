@@ -102,7 +102,7 @@ fn has_document_marker(file: &str) -> bool {
 /// Skips blank lines and comments.
 fn first_line(file: &str) -> &str {
     let mut lines = file.lines().map(str::trim_start);
-    lines.find(|line| !line.is_empty() && !line.starts_with('#')).unwrap_or_default()
+    lines.find(|line| !line.is_empty() && !repair::is_comment(line)).unwrap_or_default()
 }
 
 /// Returns true for `key: value`, and false for `key = value`.

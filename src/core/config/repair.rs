@@ -26,9 +26,9 @@ pub(crate) fn to_toml(file: &str, sections: Sections) -> String {
     repaired.join("\n")
 }
 
-/// Repairs a table header or a setting. Drops Markdown fences around pasted text.
+/// Repairs a table header or a setting. Drops comment lines, and Markdown fences around pasted text.
 fn repair_line(line: &str, sections: Sections) -> Cow<'_, str> {
-    if line.starts_with("```") {
+    if line.starts_with("```") || is_comment(line) {
         return Cow::Borrowed("");
     }
 
@@ -83,6 +83,10 @@ fn split_setting(text: &str) -> Option<(&str, &str)> {
 
     let value = rest.trim_start().strip_prefix('=').or_else(|| rest.strip_prefix(": "))?;
     Some((key, value))
+}
+
+pub(crate) fn is_comment(line: &str) -> bool {
+    COMMENT_MARKERS.iter().any(|marker| line.trim_start().starts_with(marker))
 }
 
 /// Removes a trailing comment and a trailing `;` or `,`.

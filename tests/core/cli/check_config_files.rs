@@ -141,3 +141,16 @@ fn does_not_warn_about_hardware_that_exists() {
 
     assert!(!report.contains("# warning") && !report.contains(HARDWARE_HEADING), "{report}");
 }
+
+#[test]
+fn accepts_comment_lines_of_every_style() {
+    for marker in ["#", ";", "//", "  ;"] {
+        for setting in ["name = \"hall\"", "name: hall"] {
+            let comment = format!("{marker} it's a note: [not a list, name = x");
+            let dir = config_dir(&[("solder.toml", &format!("{comment}\n{setting}\n{comment}"))]);
+
+            let report = Cli::new().current_dir(&dir).ok("check-config --config-file solder.toml");
+            assert_contains(&report, "name = \"hall\"");
+        }
+    }
+}
