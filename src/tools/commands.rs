@@ -8,6 +8,7 @@ use solder_process::{CliError, CliResult};
 
 use crate::export::import::{self, ImportArgs};
 use crate::export::{self, ExportArgs};
+use crate::history::{self, HistoryArgs};
 use crate::mirror::command::{self as mirror, MirrorArgs};
 use crate::queue::command::{self as queue, QueueCommand};
 use crate::render::command::{self as render, RenderArgs};
@@ -54,7 +55,13 @@ enum ToolsCommand {
     ///
     /// The exported keys must fit in memory.
     Export(ExportArgs),
-    /// Apply a file from 'solder export'
+    /// Load keys from an export, or from a .env, JSON or TOML file
+    ///
+    /// With --prefix, the file is another program's configuration: a .env file, JSON, TOML, a
+    /// directory, or the output of 'consul kv export'. Values stay as typed. Nested names are
+    /// joined with '/'. A list is one value, unless it holds tables, which are numbered from 0. A
+    /// null, an empty table and a hidden file get no key. Consul's keys keep their names if all of
+    /// them start with the prefix.
     ///
     /// Solder checks the whole file first, and writes only the keys that differ. Up to 128 changes
     /// and 1.5 MiB are applied atomically. An import never changes a key outside the file's prefix,
@@ -69,6 +76,12 @@ enum ToolsCommand {
     /// If an import needs several transactions, it tries to keep together the changes of outputs
     /// that read each other. A new limit is never written after the rules that it guards.
     Import(ImportArgs),
+    /// Show a key's earlier values
+    ///
+    /// Lists the changes that have not been compacted, newest first, and the command that restores
+    /// the previous value. A board knows the time of a change only if it has run since then. In
+    /// JSON output, `value` is null if it is binary or very large.
+    History(HistoryArgs),
     /// Start a temporary cluster on this machine.
     Demo(demo::DemoArgs),
 }
@@ -76,11 +89,11 @@ enum ToolsCommand {
 static OUTLINE: Outline = Outline {
     in_etcdctl: &["queue", "render", "mirror"],
     local: &["demo"],
-    reading: &["export", "render"],
+    reading: &["export", "history", "render"],
     common_groups: &[("Get started", &["demo"]), ("Devices and services", &["render"])],
     all_groups: &[
         ("Run a board", &["demo"]),
-        ("Keys", &["export", "import"]),
+        ("Keys", &["history", "export", "import"]),
         ("Built on keys", &["render", "queue", "mirror"]),
     ],
     examples: include_str!("examples.txt"),
@@ -103,6 +116,8 @@ impl ToolsCommand {
             }
             ToolsCommand::Import(args) => context
                 .run_client(ClientNeeds::SERVER, |session| Box::pin(import::run(args, session))),
+            ToolsCommand::History(args) => context
+                .run_client(ClientNeeds::SERVER, |session| Box::pin(history::run(args, session))),
             ToolsCommand::Demo(args) => demo::run(args, context.printer).map_err(CliError::daemon),
         }
     }

@@ -11,6 +11,7 @@ mod argument_file;
 mod commands;
 mod demo;
 mod export;
+mod history;
 mod mirror;
 mod problem;
 mod queue;

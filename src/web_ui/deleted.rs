@@ -1,4 +1,4 @@
-//! Lists deleted keys whose values may still be in the history. The store has no index of deleted
+//! Finds deleted keys whose values may still be in the history. The store has no index of deleted
 //! keys, so this scans the history.
 
 use std::cmp::Reverse;
@@ -9,6 +9,8 @@ use serde_json::json;
 use solder_api::lists::List;
 use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
+use solder_mvcc::store::RevRecord;
+use solder_mvcc::watch::WatchRequest;
 
 use super::tree::text;
 use super::{
@@ -41,7 +43,7 @@ async fn build_list(api: &Api, prefix: &[u8], readable: &[Bytes]) -> ApiResult<L
     let started = Instant::now();
     let mut deleted = Vec::new();
     for part in readable {
-        deleted.extend(scan_history(api, KeyRange::prefix(part), started).await?);
+        deleted.extend(find_deleted(api, KeyRange::prefix(part), started).await?);
         deleted.sort_by_key(|(_, revision)| Reverse(*revision));
         deleted.truncate(ENTRIES_MAX);
     }
@@ -54,48 +56,85 @@ async fn build_list(api: &Api, prefix: &[u8], readable: &[Bytes]) -> ApiResult<L
     Ok(List::json(&json!({ "entries": entries })))
 }
 
-/// Replays the history of `range` through a watch. Returns the keys whose last change is a deletion
-/// (a tombstone), each with the revision of that deletion.
-async fn scan_history(
+/// Returns the keys in `range` whose last change is a deletion (a tombstone), each with the
+/// revision of that deletion.
+async fn find_deleted(
     api: &Api,
     range: KeyRange,
     started: Instant,
 ) -> ApiResult<BTreeMap<Bytes, Revision>> {
+    let mut tombstones = BTreeMap::new();
+    let track = |record: &RevRecord| {
+        if record.tombstone {
+            tombstones.insert(record.key.clone(), record.rev.main);
+        } else {
+            tombstones.remove(&record.key);
+        }
+
+        if started.elapsed() > SCAN_TIMEOUT || tombstones.len() > TRACKED_MAX {
+            let reason = "the history is too large to search. Open the key's folder and try again";
+            return Err(ApiError::new(Code::ResourceExhausted, reason));
+        }
+        Ok(())
+    };
+
+    replay(api, changes_after(range, Revision(0)), track).await?;
+    Ok(tombstones)
+}
+
+pub(super) enum Deletion {
+    At(Revision),
+    /// The history starts after this revision, and has no deletion.
+    NoneSince(Revision),
+}
+
+/// Finds the last deletion of a key before a revision.
+pub(super) async fn last_deletion(api: &Api, key: &Bytes, before: Revision) -> ApiResult<Deletion> {
+    let changes = changes_after(KeyRange::single(key.clone()), Revision(0));
+    let mut last = None;
+    let track = |record: &RevRecord| {
+        if record.rev.main < before {
+            last = Some(record.rev.main);
+        }
+        Ok(())
+    };
+
+    let compacted = replay(api, WatchRequest { no_put: true, ..changes }, track).await?;
+    Ok(last.map_or(Deletion::NoneSince(compacted), Deletion::At))
+}
+
+/// Replays the history through a watch. Returns the revision up to which it is compacted, or 0.
+async fn replay(
+    api: &Api,
+    request: WatchRequest,
+    mut visit: impl FnMut(&RevRecord) -> ApiResult,
+) -> ApiResult<Revision> {
     let mut stream = api.member.watch_stream();
-    stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
+    stream.create(WATCH, request.clone())?;
 
     // The progress message with this ID arrives after all changes.
     let mut end_marker = WatchId(1);
     stream.request_progress(end_marker);
 
-    let mut tombstones = BTreeMap::new();
+    let mut compacted = Revision(0);
     loop {
         let message = stream.next().await?;
 
         // The start of the history is compacted. Restart after the compacted revision, with a new
         // end marker, so that a progress message for the old watch cannot end the scan.
         if let WatchUpdate::Compacted(oldest) = message.payload {
-            stream.create(WATCH, changes_after(range.clone(), oldest))?;
+            compacted = oldest;
+            stream.create(WATCH, WatchRequest { start: oldest.next(), ..request.clone() })?;
             end_marker = WatchId(end_marker.0 + 1);
             stream.request_progress(end_marker);
             continue;
         }
         if message.watch == end_marker {
-            return Ok(tombstones);
+            return Ok(compacted);
         }
 
         for event in into_events(message.payload).unwrap_or_default() {
-            let record = &event.record;
-            if record.tombstone {
-                tombstones.insert(record.key.clone(), record.rev.main);
-            } else {
-                tombstones.remove(&record.key);
-            }
-        }
-
-        if started.elapsed() > SCAN_TIMEOUT || tombstones.len() > TRACKED_MAX {
-            let reason = "the history is too large to search. Open the key's folder and try again";
-            return Err(ApiError::new(Code::ResourceExhausted, reason));
+            visit(&event.record)?;
         }
     }
 }

@@ -3,12 +3,13 @@
 
 use serde_json::{Value, json};
 use solder_api::codec::text::TEXT_BYTES_MAX;
-use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
+use solder_base::input::{Rounding, SizeStyle, format_duration, format_elapsed, format_size};
 use solder_base::types::{
     Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex, txn,
 };
 use solder_mvcc::store::{self, RecordRef, RevRecord};
 
+use super::deleted::{self, Deletion};
 use super::tree::text;
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request,
@@ -56,9 +57,14 @@ fn value_json(api: &Api, row: &RecordRef<'_>) -> Value {
     json!({
         "value": String::from_utf8_lossy(shown),
         "canEdit": can_edit,
+        "bytes": row.value.len(),
         "revision": row.rev.main.0,
-        "age": api.member.revision_age(row.rev.main).map(|age| age.as_secs()),
+        "age": age_s(api, row.rev.main),
     })
+}
+
+fn age_s(api: &Api, revision: Revision) -> Option<u64> {
+    api.member.revision_age(revision).map(|age| age.as_secs())
 }
 
 /// Sends a key's newest value and its details, or `isGone` if the key does not exist. `key` is in
@@ -105,9 +111,9 @@ fn format_ttl(seconds: i64) -> String {
     format_duration(u64::try_from(seconds).unwrap_or(0), Rounding::Down)
 }
 
-/// Sends the versions before the revision `before`, newest first. In the response, `end` explains
-/// why there are no older versions. If `end` is null, the web UI can continue with the returned
-/// `before`.
+/// Sends the versions and deletions before the revision `before`, newest first. In the response,
+/// `end` explains why there are no older versions. If `end` is null, the client can continue with
+/// the returned `before`. `solder history` uses this too.
 pub(super) async fn history(
     api: &Api,
     caller: &Caller,
@@ -131,13 +137,34 @@ pub(super) async fn history(
                 versions.push(value_json(api, &row.as_record()));
                 before = row.rev.main.0;
             }
-            Ok(None) => break Some("The key did not exist before this."),
-            Err(Error::Compacted(_)) => break Some("Older values were removed by compaction."),
+            Ok(None) => match deleted::last_deletion(api, &key, Revision(before)).await? {
+                Deletion::At(revision) => {
+                    let age = age_s(api, revision);
+                    versions.push(json!({ "isDeleted": true, "revision": revision.0, "age": age }));
+                    before = revision.0;
+                }
+                Deletion::NoneSince(oldest) => break Some(describe_start(api, oldest)),
+            },
+            Err(Error::Compacted(oldest)) => break Some(describe_start(api, oldest)),
             Err(error) => return Err(error.into()),
         }
     };
 
     send_json(exchange, json!({ "versions": versions, "before": before, "end": end })).await
+}
+
+/// Says how far back the history goes. `oldest` is 0 if nothing was compacted.
+fn describe_start(api: &Api, oldest: Revision) -> String {
+    if oldest == Revision(0) {
+        return "The key did not exist before this.".to_owned();
+    }
+
+    let age = api.member.revision_age(oldest).map(|age| format!(", {} ago", format_elapsed(age)));
+    format!(
+        "The history goes back to revision {}{}. Compaction has removed any older values.",
+        oldest.0,
+        age.unwrap_or_default()
+    )
 }
 
 /// Parses the key and the revision that the web UI displays. Revision 0 means that the key does not

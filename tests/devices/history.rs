@@ -1,5 +1,6 @@
 //! Tests that `gpio history` explains why an output was on or off.
 
+use serde_json::Value;
 use solder_device_runtime::{DeviceHistory, StateChange, import_history};
 use test_support::assert_contains;
 
@@ -126,4 +127,33 @@ fn explains_an_open_window_in_which_a_rule_does_nothing() {
 
     let json = board.cli.json("gpio history yard/valve");
     assert_eq!(json["held_off"][1]["detail"], "paused");
+}
+
+#[test]
+fn adds_up_the_time_that_an_output_was_on() {
+    const START_S: i64 = 1_766_600_000;
+    let mut board = DeviceServer::start("yard", CONFIG, NOON);
+    board.server.terminate();
+
+    // There are more changes than a response holds. The last `on` ends with a power cut.
+    let mut changes = Vec::new();
+    for cycle in 0..400 {
+        changes.push((START_S + cycle * 100, StateChange::new("on", "rule water")));
+        changes.push((START_S + cycle * 100 + 30, StateChange::new("off", "rule water")));
+    }
+    changes.pop();
+    let history = DeviceHistory { changes, samples: Vec::new() };
+    import_history(&board.server.data_dir(), "valve", history).unwrap();
+    board.server.start();
+
+    // This is ten seconds into the second cycle.
+    let command = "gpio history yard/valve --since 2025-12-24T18:15:10Z";
+    assert_contains(&board.cli.retry(command), "On for at least 3 h 18 min since");
+    let json = board.cli.json(command);
+    assert_eq!(json["total"]["on_seconds"], 20 + 397 * 30);
+    assert!(json["total"]["unknown_seconds"].as_u64().unwrap() > 0, "{}", json["total"]);
+    assert_eq!(json["changes"][0]["time"], "2025-12-24T18:15:30Z");
+
+    assert_eq!(board.cli.json("gpio history yard/door --since 1h")["total"], Value::Null);
+    assert_eq!(board.cli.error_code("gpio history yard/valve --since 24"), "usage");
 }

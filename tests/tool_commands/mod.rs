@@ -2,6 +2,8 @@
 
 mod demo;
 mod export;
+#[cfg(feature = "page")]
+mod history;
 mod mirror;
 mod queue;
 mod render;

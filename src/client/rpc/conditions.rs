@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use solder_common::types::{NodeId, notes};
 
 use super::ResponseHeader;
+pub use super::condition_codes::*;
 
 calls! {
     "/v3/maintenance/conditions" = Read MAINTENANCE.Conditions:
@@ -43,125 +44,6 @@ message! {
     }
 }
 
-/// A kind of condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Code {
-    name: &'static str,
-    severity: &'static str,
-}
-
-/// Declares a `Code` constant for each entry, and the list `ALL`. Entries are grouped by severity.
-macro_rules! codes {
-    ($($severity:ident { $($constant:ident = $name:literal,)* })*) => {
-        $($(
-            pub const $constant: Code = Code { name: $name, severity: stringify!($severity) };
-        )*)*
-
-        /// The name and severity of every code.
-        pub const ALL: &[(&str, &str)] = &[$($(($name, stringify!($severity)),)*)*];
-    };
-}
-
-codes! {
-    error {
-        SERVER_DOWN = "server-down",
-        NO_QUORUM = "no-quorum",
-        NO_LEADER = "no-leader",
-        LEADER_UNREACHABLE = "leader-unreachable",
-        FORMING = "forming",
-        CLUSTER_REPLACED = "cluster-replaced",
-        CLUSTER_SPLIT = "cluster-split",
-        DISK_FULL = "disk-full",
-        DISK_HUNG = "disk-hung",
-        MAP_FULL = "map-full",
-        STORAGE_DAMAGED = "storage-damaged",
-        DATA_CONFLICT = "data-conflict",
-        BOARD_STALLED = "board-stalled",
-        ALARM_NOSPACE = "alarm-nospace",
-        ALARM_CORRUPT = "alarm-corrupt",
-        DEVICES_NOT_RUNNING = "devices-not-running",
-        SERVICES_NOT_RUNNING = "services-not-running",
-        SERVICES_MISSING = "services-missing",
-        SERVICES_SKIPPED = "services-skipped",
-        CATALOG_TOO_LARGE = "catalog-too-large",
-        MQTT_NOT_RUNNING = "mqtt-not-running",
-        DEVICE_FAILED = "device-failed",
-        LIMIT_IGNORED = "limit-ignored",
-        LIMIT_BROKEN = "limit-broken",
-        SERVICE_DOWN = "service-down",
-        SINGLETON_DOWN = "singleton-down",
-        TASK_FAILED = "task-failed",
-    }
-    warning {
-        BOARD_OFFLINE = "board-offline",
-        BOARD_UNRESPONSIVE = "board-unresponsive",
-        OLD_BOARD_ONLINE = "old-board-online",
-        FORCE_NEW_CLUSTER_SET = "force-new-cluster-set",
-        DISK_NEARLY_FULL = "disk-nearly-full",
-        QUOTA_NEARLY_FULL = "quota-nearly-full",
-        QUOTA_EXCEEDED = "quota-exceeded",
-        STORAGE_REPAIRED = "storage-repaired",
-        CARD_FAILING = "card-failing",
-        DISK_SLOW = "disk-slow",
-        CARD_WEAR = "card-wear",
-        STORAGE_UNSAFE = "storage-unsafe",
-        STORAGE_ROLLED_BACK = "storage-rolled-back",
-        WRITES_LOST = "writes-lost",
-        BACKUP_FAILED = "backup-failed",
-        BACKUP_OVERDUE = "backup-overdue",
-        OTHER_DATA_DIR = "other-data-dir",
-        PEERS_DISCONNECTED = "peers-disconnected",
-        DUPLICATE_PEER_URL = "duplicate-peer-url",
-        TIMEOUTS_TOO_SHORT = "timeouts-too-short",
-        WIFI_POWER_SAVING = "wifi-power-saving",
-        ADDRESS_MISSING = "address-missing",
-        DISCOVERY_IGNORED = "discovery-ignored",
-        OTHER_CLUSTER_NEARBY = "other-cluster-nearby",
-        NOT_REPLACED = "not-replaced",
-        HTTP_OPEN = "http-open",
-        HTTPS_NO_CERTIFICATE = "https-no-certificate",
-        HTTPS_NOT_LISTENING = "https-not-listening",
-        NO_PROFILE = "no-profile",
-        OUTPUT_ABANDONED = "output-abandoned",
-        CAPACITY_EXCEEDED = "capacity-exceeded",
-        CLOCK_NOT_SET = "clock-not-set",
-        AUTOMATION_BROKEN = "automation-broken",
-        RULE_SUSPECT = "rule-suspect",
-        LIMIT_UNKNOWN = "limit-unknown",
-        OUTPUT_BLOCKED = "output-blocked",
-        SWITCH_ALERT = "switch-alert",
-        SWITCH_DISARMED = "switch-disarmed",
-        THERMOSTAT_OVERRIDDEN = "thermostat-overridden",
-        ALERT_FAILED = "alert-failed",
-        CONFIG_INVALID = "config-invalid",
-        CONFIG_SUSPECT = "config-suspect",
-        RELOAD_FAILED = "reload-failed",
-        UNDER_VOLTAGE = "under-voltage",
-        SERVICES_FILE_DAMAGED = "services-file-damaged",
-        LOCAL_NAME_TAKEN = "local-name-taken",
-        STATUS_INCOMPLETE = "status-incomplete",
-        KEY_INVALID = "key-invalid",
-        OTHER = "other",
-    }
-    info {
-        NO_FAILOVER = "no-failover",
-        TIMEOUTS_BELOW_PROFILE = "timeouts-below-profile",
-        LAZYTIME_OFF = "lazytime-off",
-        STARTING = "starting",
-        CATCHING_UP = "catching-up",
-        SENDING_STORE = "sending-store",
-        DEVICE_THROTTLED = "device-throttled",
-        RULES_NOT_COMBINED = "rules-not-combined",
-        OUTPUT_OVERRIDDEN = "output-overridden",
-        OUTPUTS_KEPT = "outputs-kept",
-        RESTART_NEEDED = "restart-needed",
-        SERVICE_DRAINED = "service-drained",
-        LOCAL_NAMES_LIMITED = "local-names-limited",
-        KEY_IGNORED = "key-ignored",
-    }
-}
-
 /// The start of each status note that has a specific code.
 const NOTE_PREFIXES: [(&str, Code); 5] = [
     (notes::NO_LEADER, NO_LEADER),
@@ -178,6 +60,18 @@ impl ConditionsResponse {
 }
 
 impl Code {
+    /// What to do in the usual case.
+    #[doc(hidden)]
+    pub fn fix(self) -> &'static str {
+        self.fix
+    }
+
+    /// Like [`Code::with`], with the usual fix.
+    #[doc(hidden)]
+    pub fn report(self, details: impl Into<String>) -> Condition {
+        self.with(details, self.fix)
+    }
+
     /// Creates a condition whose subject is the cluster.
     pub fn with(self, details: impl Into<String>, fix: impl Into<String>) -> Condition {
         Condition {

@@ -37,6 +37,7 @@ mod access;
 mod auth;
 mod bytes;
 mod cluster;
+mod condition_codes;
 pub mod conditions;
 mod enums;
 mod failure;

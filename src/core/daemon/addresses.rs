@@ -30,10 +30,7 @@ fn warning(missing: &[SocketAddr]) -> Condition {
         "not serving at {} yet, because this board does not have the address",
         addresses.join(", ")
     );
-    ADDRESS_MISSING.with(
-        details,
-        "check `ip address`. Solder starts serving as soon as the board has the address",
-    )
+    ADDRESS_MISSING.report(details)
 }
 
 /// Reports the missing addresses as a condition, and logs each one when it appears. Returns when

@@ -78,10 +78,7 @@ async fn warn_of_nearby_cluster(member: &Member, port: u16) {
          network at {}",
         others.join(", ")
     );
-    let fix = "to join that cluster, run `solder invite` on a member, and start this board with \
-               --discovery and the printed mdns:///join/... URL. This board then discards its own \
-               store, provided that no client has written to it";
-    member.health().warn(conditions::OTHER_CLUSTER_NEARBY.with(details, fix));
+    member.health().warn(conditions::OTHER_CLUSTER_NEARBY.report(details));
 }
 
 fn is_this_member(address: &SocketAddr, own_port: u16) -> bool {

@@ -150,16 +150,15 @@ impl BackupMonitor {
         }
 
         if record.has_failed {
-            Some(BACKUP_FAILED.with(
-                format!("the daily backup has failed, and {}", record.describe_last_success()),
-                "on that board, find the cause with `sudo journalctl -u solder-backup`, then run \
-                 `sudo systemctl start solder-backup`",
-            ))
+            Some(BACKUP_FAILED.report(format!(
+                "the daily backup has failed, and {}",
+                record.describe_last_success()
+            )))
         } else if self.is_overdue(record, now) {
-            Some(BACKUP_OVERDUE.with(
-                format!("the daily backup is overdue, and {}", record.describe_last_success()),
-                "on that board, run `sudo systemctl start solder-backup.timer solder-backup`",
-            ))
+            Some(BACKUP_OVERDUE.report(format!(
+                "the daily backup is overdue, and {}",
+                record.describe_last_success()
+            )))
         } else {
             None
         }

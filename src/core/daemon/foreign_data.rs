@@ -86,11 +86,7 @@ fn ignored_url_warning(settings: &Settings, store_use: &StoreUse) -> Condition {
         "--discovery is ignored: {dir} has the data of another cluster, {reason}. This board \
          serves that data and has not joined the URL's cluster"
     );
-    let fix = "to keep this data, remove the `discovery` setting. To discard it and join, run \
-               `sudo solder join --fresh`. If Solder does not run as a service, start it with \
-               another --data-dir instead. To let other boards join this board, run \
-               `solder invite` here";
-    DISCOVERY_IGNORED.with(details, fix)
+    DISCOVERY_IGNORED.report(details)
 }
 
 /// Returns true if the URL belongs to this board's cluster. An invitation is matched by the hash of

@@ -311,8 +311,7 @@ impl HttpsListeners<'_> {
                 self.server.open(listener);
             }
             Err(error) => {
-                let fix = "free the port. Solder retries every few seconds";
-                self.member.health().report(HTTPS_NOT_LISTENING.with(error.to_string(), fix));
+                self.member.health().report(HTTPS_NOT_LISTENING.report(error.to_string()));
             }
         }
     }

@@ -23,9 +23,5 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
         "this board has no board profile and uses defaults for a large server, because {}",
         reason.trim()
     );
-    let fix = "add `board = \"auto\"` at the top of /etc/solder/solder.toml, run \
-               `sudo solder check-config`, and restart Solder. If the database is large, first \
-               shrink it with `solder compaction` and `solder defrag`, or set \
-               `quota-backend-bytes`. To keep the defaults, set `board = \"none\"`";
-    Some(NO_PROFILE.with(details, fix))
+    Some(NO_PROFILE.report(details))
 }

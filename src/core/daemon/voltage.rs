@@ -35,11 +35,9 @@ pub(super) async fn watch(status: Rc<ServiceStatus>) {
     loop {
         if has_content(&alarm, "1") {
             if last_drop.is_none() {
-                status.report(UNDER_VOLTAGE.with(
+                status.report(UNDER_VOLTAGE.report(
                     "the supply voltage was too low in the last 10 minutes, which can corrupt the \
                      SD card",
-                    "use a stronger power supply or a shorter cable, and power relays and motors \
-                     separately",
                 ));
             }
             last_drop = Some(Instant::now());

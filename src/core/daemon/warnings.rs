@@ -33,8 +33,7 @@ fn force_new_cluster_warning(settings: &Settings) -> Option<Condition> {
     let details = format!(
         "force-new-cluster is still set ({source}). It was applied once and is now ignored"
     );
-    let fix = "remove the setting, then run `sudo systemctl restart solder`";
-    Some(conditions::FORCE_NEW_CLUSTER_SET.with(details, fix))
+    Some(conditions::FORCE_NEW_CLUSTER_SET.report(details))
 }
 
 /// Returns a warning if other machines can reach this board over plain HTTP, or over HTTPS that is
@@ -55,9 +54,7 @@ pub(super) fn plain_http_warning(settings: &Settings) -> Option<Condition> {
         "any machine that can reach {scheme}://{} can read and change all data without a password",
         url.address
     );
-    let fix = "remove that address from --listen-client-urls, and create an access token for each \
-               machine with `solder access new NAME`";
-    Some(conditions::HTTP_OPEN.with(details, fix))
+    Some(conditions::HTTP_OPEN.report(details))
 }
 
 /// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients

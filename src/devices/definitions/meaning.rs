@@ -5,7 +5,7 @@
 
 use solder_cli::{Session, prompt, sections};
 use solder_config::Settings;
-use solder_device_logic::{DeviceName, KeyPart, Quantity};
+use solder_device_logic::{DeviceName, KeyPart, Quantity, describe_stored};
 use solder_device_runtime::DeviceConfig;
 use solder_process::CliResult;
 use solder_process::systemd::Unit;
@@ -153,5 +153,6 @@ fn describe(key: &StoredKey) -> String {
         KeyPart::Wire(input) => format!("wire from {input}"),
         _ => "schedule".to_owned(),
     };
-    format!("{}, {kind}: {}", key.output, key.value).replace(char::is_control, " ")
+    format!("{}, {kind}: {}", key.output, describe_stored(&key.part, &key.value))
+        .replace(char::is_control, " ")
 }

@@ -119,7 +119,9 @@ pub struct RuleConditionStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, derive_more::Display)]
 #[serde(rename_all = "kebab-case")]
 pub enum Blocked {
-    #[display("its settings keep it off after a restart, an outage or a failed input")]
+    #[display(
+        "its `longest-on`, `interlock` or `restore` keeps it off after a restart, an outage or a failed input"
+    )]
     CatchUp,
     #[display("its `longest-on` time or its timer has expired")]
     LongestOn,

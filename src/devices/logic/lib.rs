@@ -62,6 +62,7 @@ mod report;
 mod row;
 mod rule;
 mod schedule;
+mod sentence;
 mod shared;
 mod state;
 mod sun;
@@ -103,6 +104,7 @@ pub use self::report::{
 pub use self::row::KeyRow;
 pub use self::rule::{BOARD_RULES_MAX, Rule, RuleOptions, check_rule_count};
 pub use self::schedule::{Days, TimeOfDay, Window};
+pub use self::sentence::describe_stored;
 pub use self::shared::Shared;
 pub use self::state::{DeviceState, Health, Label, PendingLevel};
 pub use self::sun::{Location, LocationError, SunEvent};

@@ -170,6 +170,19 @@ impl OutputRules {
         self.pulse.is_none() && (self.resumes_level() || self.rest.is_some() || self.follows_rules)
     }
 
+    /// Names the reason why [`OutputRules::catches_up`] is false.
+    pub fn setting_against_catching_up(&self) -> &'static str {
+        if self.pulse.is_some() {
+            "pulse"
+        } else if self.longest_on.is_some() {
+            "longest-on"
+        } else if self.interlock.is_some() {
+            "interlock"
+        } else {
+            "restore"
+        }
+    }
+
     /// Tells whether the output resumes its level after a restart.
     pub(super) fn resumes_level(&self) -> bool {
         self.is_restored

@@ -149,11 +149,9 @@ impl ClockMonitor {
         if !should_warn {
             cluster.clear(CLOCK_NOT_SET);
         } else {
-            cluster.report(CLOCK_NOT_SET.with(
+            cluster.report(CLOCK_NOT_SET.report(
                 "the clock is not synchronized, so this board's schedules and time conditions keep \
                  their outputs off",
-                "set up NTP (see `timedatectl`) or add an RTC. If you set the clock yourself, add \
-                 `trust-clock = true` to the board's config file",
             ));
         }
     }

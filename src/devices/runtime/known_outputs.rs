@@ -113,10 +113,8 @@ async fn report_lost_writes(cluster: &Cluster, data_dir: PathBuf) {
 
     // Damage to the WAL has its own advice.
     if !cluster.is_damaged() {
-        cluster.warn(WRITES_LOST.with(
+        cluster.warn(WRITES_LOST.report(
             "this board's storage has lost its last writes, although it had confirmed them",
-            "start any other boards, which may have those writes. Otherwise repeat your last \
-             changes, and replace the SD card",
         ));
     }
 }
@@ -187,9 +185,8 @@ fn kept_condition(kept: &BTreeMap<String, Kept>) -> Condition {
         }
     }
 
-    OUTPUTS_KEPT.with(
-        format!("this board's store was replaced or has lost writes. Solder {}", facts.join(", ")),
-        "check these outputs and their rules with `solder gpio why`, and switch on those that \
-         should run",
-    )
+    OUTPUTS_KEPT.report(format!(
+        "this board's store was replaced or has lost writes. Solder {}",
+        facts.join(", ")
+    ))
 }

@@ -72,7 +72,9 @@ pub use self::gateway::{CommandRequest, CommandSender, Gateway, IfOffline, Ticke
 pub use self::guard_file::GuardFile;
 pub use self::handle::{AgentHandle, AgentInbox, LevelMask, PinCall, PinError, ReportStats};
 pub use self::hardware::{HardwareError, SensorConfig, SensorSource, sensor_names, unit_of_sensor};
-pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
+pub use self::history::{
+    DeviceHistory, HistoryRecorder, OnTime, Sample, StateChange, import_history,
+};
 pub use self::markers::Marker;
 pub use self::names::{
     NameError, parse_device_name, parse_line_name, resolve_device, validate_name,

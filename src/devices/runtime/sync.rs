@@ -68,7 +68,7 @@ pub(super) async fn snapshot(
                 "undo the rename of this board or its devices. Their keys include a limit, and are \
                  too many or too long to move"
             } else {
-                "Solder keeps retrying. Check this board's other conditions"
+                DEVICES_NOT_RUNNING.fix()
             };
             cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }

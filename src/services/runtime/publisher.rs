@@ -301,8 +301,7 @@ impl ServicePublisher {
 
         if self.failures > UNREPORTED_FAILURES_MAX {
             let details = format!("this board cannot publish its services: {error}");
-            let fix = "make the cluster accept writes again. Solder keeps retrying";
-            self.cluster.report(SERVICES_NOT_RUNNING.with(details, fix));
+            self.cluster.report(SERVICES_NOT_RUNNING.report(details));
         }
     }
 

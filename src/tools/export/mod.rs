@@ -4,12 +4,14 @@
 //!   cluster or backup --export--> file --import--> cluster
 //! ```
 //!
-//! `kinds` decides which keys are configuration, and `file` defines the format. This file is the
-//! export. It prints nothing until it has read all keys, and its output depends only on them.
+//! `kinds` decides which keys are configuration, and `file` defines the format. `plain` reads the
+//! formats of other programs. This file is the export. It prints nothing until it has read all
+//! keys, and its output depends only on them.
 
 mod file;
 pub(crate) mod import;
 mod kinds;
+mod plain;
 mod source;
 
 use std::collections::BTreeMap;
@@ -75,6 +77,9 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
         if let Err(error) = kinds::check_syntax(key, value) {
             errln!("Warning: {} is invalid, so an import cannot write it: {error}", go::quote(key));
         }
+    }
+    if total == 0 {
+        session.hint_if_wildcard(&prefix);
     }
     if total == 0 && args.backup.is_some() {
         errln!("Note: the backup has no such keys. For a newer key, try `solder get KEY --rev N`.");

@@ -109,6 +109,7 @@ pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
         once: args.once,
         existing: args.existing_keys(),
     };
+    session.hint_if_wildcard(&options.prefix);
     mirror::run(&options, &session.client, &|report| session.printer().print(report)).await
 }
 

@@ -90,7 +90,7 @@ impl RenderContext {
         });
 
         let context = self.clone();
-        jinja.add_function("keys", move |prefix: &str| context.keys(&[&context.unmark(prefix)]));
+        jinja.add_function("keys", move |prefix: &str| context.keys_under(prefix));
 
         let context = self.clone();
         jinja.add_function("services", move |args: &[Value]| {
@@ -140,11 +140,29 @@ impl RenderContext {
         let stored = self.reader().get(&key).map_err(template_error)?;
         match stored {
             Some(text) => Ok(self.lines.track(text.into())),
-            None => Ok(default.unwrap_or_else(|| self.missing.placeholder(&key))),
+            None => {
+                reject_wildcard(&key)?;
+                Ok(default.unwrap_or_else(|| self.missing.placeholder(&key)))
+            }
         }
     }
 
-    /// `keys(PREFIX)`: a mapping from names to values. Keys under a later prefix replace those of
+    /// `keys(PREFIX)`. An empty result is valid, but a misspelled prefix has the same result.
+    fn keys_under(&self, prefix: &str) -> Result<Value, Error> {
+        let prefix = self.unmark(prefix);
+        let keys = self.keys(&[&prefix])?;
+        if !keys.is_true() {
+            reject_wildcard(&prefix)?;
+            self.warn(format!("no key starts with {}", go::quote(prefix.as_bytes())));
+        }
+        Ok(keys)
+    }
+
+    fn warn(&self, warning: String) {
+        self.reader().reads.warnings.insert(warning);
+    }
+
+    /// Returns a mapping from names to values. Keys under a later prefix replace those of
     /// the same name under an earlier one.
     fn keys(&self, prefixes: &[&str]) -> Result<Value, Error> {
         let mut pairs = Vec::new();
@@ -159,6 +177,9 @@ impl RenderContext {
         let has_tag = |instance: &Instance| tag.is_none_or(|tag| instance.has_tag(tag));
         let start = format!("{}/", self.unmark(name).to_ascii_lowercase());
         let instances = self.instances(&start, None)?;
+        if instances.is_empty() {
+            self.warn(format!("no service is named {}", go::quote(self.unmark(name).as_bytes())));
+        }
 
         let values = instances
             .iter()
@@ -202,6 +223,16 @@ impl RenderContext {
             }
         }
         Ok(instances)
+    }
+}
+
+/// Rejects a pattern such as confd's `/app/*`, which has matched no key.
+fn reject_wildcard(name: &str) -> Result<(), Error> {
+    match name.split_once('*') {
+        Some((start, _)) => Err(template_error(format!(
+            "* is not a wildcard. For all keys that start with {start:?}, use keys({start:?})"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -216,13 +216,20 @@ fn error_reason(error: &Error) -> String {
             "cannot unpack. To get names and values, use keys('prefix/').items()".to_owned()
         }
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
+        (ErrorKind::SyntaxError, Some(detail)) => format!("Jinja syntax error: {detail}"),
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),
     }
 }
 
 fn error_advice(error: &Error, template: &str, missing_keys: &[String]) -> String {
-    if !missing_keys.is_empty() {
+    if matches!(error.kind(), ErrorKind::SyntaxError | ErrorKind::UndefinedError)
+        && is_go_template(template)
+    {
+        ". Templates are written in Jinja, not in Go as for confd or consul-template. For example, \
+         write {{ get('app/port') }} and {% for s in services('web') %}"
+            .to_owned()
+    } else if !missing_keys.is_empty() {
         let quoted = missing_keys.iter().take(NAMED_KEYS_MAX).map(|key| go::quote(key.as_bytes()));
         let keys = quoted.collect::<Vec<_>>().join(", ");
         format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
@@ -231,6 +238,20 @@ fn error_advice(error: &Error, template: &str, missing_keys: &[String]) -> Strin
     } else {
         String::new()
     }
+}
+
+/// Looks for an expression that starts as only one in Go does.
+fn is_go_template(template: &str) -> bool {
+    const GO_STARTS: [&str; 6] = [".", "$", "/*", "end}}", "end }}", "end -}}"];
+
+    template.split("{{").skip(1).any(|expression| {
+        let expression = expression.trim_start_matches(['-', ' ']);
+        // Go passes arguments without parentheses, as in `getv "/app/port"`.
+        let arguments = expression.trim_start_matches(char::is_alphanumeric);
+        let is_call = arguments != expression
+            && [" \"", " .", " $", " `"].iter().any(|start| arguments.starts_with(start));
+        is_call || GO_STARTS.iter().any(|start| expression.starts_with(start))
+    })
 }
 
 /// Collects the output, and fails when it exceeds `OUTPUT_BYTES_MAX`.

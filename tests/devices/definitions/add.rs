@@ -349,3 +349,17 @@ fn every_device_setting_is_a_flag() {
         assert!(is_listed, "--{key} is missing: {help}");
     }
 }
+
+#[test]
+fn points_out_a_setting_that_keeps_an_output_off_after_a_restart() {
+    let service = start();
+    let cli = service.cli();
+
+    let note = cli.run("gpio add heater --line GPIO17 --output --longest-on 2h").stderr;
+    golden::assert_message("longest-on", &note);
+
+    // The advice works, and ends the notes.
+    let (_, advice) = note.split_once("`sudo solder ").unwrap();
+    let output = cli.run(advice.split('`').next().unwrap());
+    assert!(output.is_success() && !output.stderr.contains("restart"), "{output:?}");
+}

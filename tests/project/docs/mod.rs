@@ -1,5 +1,6 @@
 //! Checks the README, CONTRIBUTING.md and the pages in `docs/` against the code.
 
+mod advice;
 mod examples;
 mod links;
 mod names;

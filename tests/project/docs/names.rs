@@ -162,7 +162,7 @@ fn flags_in_pages_exist() {
 }
 
 /// Returns the man pages of all commands, without the roff escapes in and before flags.
-fn man_pages() -> String {
+pub(super) fn man_pages() -> String {
     let dir = TempDir::new().unwrap();
     Cli::new().ok(["man", dir.path().to_str().unwrap()]);
 
@@ -171,7 +171,7 @@ fn man_pages() -> String {
 }
 
 /// Returns the long flags in a text, such as `--data-dir` for `--data-dir=DIR`.
-fn long_flags(text: &str) -> BTreeSet<&str> {
+pub(super) fn long_flags(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     words
         .filter(|word| word.starts_with("--") && word[2..].starts_with(char::is_alphabetic))

@@ -162,7 +162,7 @@ fn unguarded_rule(script: &str) -> Option<String> {
 }
 
 /// A word in capitals may stand for a value that the reader fills in, such as an ID.
-fn check_arguments(args: &[String]) -> Result<(), String> {
+pub(super) fn check_arguments(args: &[String]) -> Result<(), String> {
     // The manual also describes the commands that this build omits.
     let needs_gpio = |arg: &String| ["gpio", "device", "run-device", "fail-safe"].contains(&&**arg);
     if !cfg!(feature = "gpio") && args.iter().any(needs_gpio) {

@@ -5,6 +5,7 @@
 mod devices;
 mod failures;
 mod pasted;
+mod plain;
 mod round_trip;
 mod validation;
 mod values;

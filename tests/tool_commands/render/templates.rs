@@ -5,6 +5,7 @@
 use std::thread;
 
 use serde_json::json;
+use test_support::assert_contains;
 use test_support::client::b64;
 use test_support::golden::assert_message;
 
@@ -256,4 +257,41 @@ fn names_the_key_but_not_the_value_that_an_environment_file_cannot_hold() {
         assert!(error.contains(&format!("the key \"a\" {reason}")), "{error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
+}
+
+#[test]
+fn explains_the_habits_of_confd_and_consul_template() {
+    let fixture = RenderFixture::new();
+    fixture.put_key("/app/port", "80");
+
+    for template in [
+        r#"{{getv "/app/port"}}"#,
+        r#"{{ range service "web" }}{{ .Address }}{{ end }}"#,
+        "{{ .Env.HOME }}",
+        "{{/* a comment */}}",
+    ] {
+        assert_contains(&fixture.render_error(template), "written in Jinja, not in Go");
+    }
+    assert!(!fixture.render_error("{{ get('a' }}").contains("Go"));
+
+    for template in ["{{ keys('/app/*') }}", "{{ get('/app/*', 1) }}"] {
+        assert_contains(&fixture.render_error(template), r#"use keys("/app/")"#);
+    }
+
+    fixture.write_file("in.j2", "{{ keys('app/') }}{{ services('v2.web') }}{{ keys('/app/') }}");
+    let output = fixture.cli().run("render in.j2 -");
+    assert!(output.is_success(), "{output:?}");
+    assert_message("nothing found", &output.stderr);
+}
+
+#[test]
+fn commands_point_out_that_a_star_is_no_wildcard() {
+    let fixture = RenderFixture::new();
+    fixture.put_key("app/port", "80");
+    fixture.put_key("a*", "literal");
+
+    for command in ["get", "del", "ls", "export"] {
+        assert_contains(&fixture.cli().run([command, "app/*"]).stderr, "* is not a wildcard");
+    }
+    assert_eq!(fixture.cli().run(["get", "a*"]).stderr, "");
 }

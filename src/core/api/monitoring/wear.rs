@@ -325,11 +325,6 @@ fn format_lifetime(days: u64) -> String {
     }
 }
 
-const WEAR_FIX: &str = "write values only when they change, and batch changes in one transaction. \
-    The writes of other programs count too, such as logs. Or move the data to a more durable disk \
-    (--data-dir). If the card's rated endurance is higher than --card-endurance, correct that \
-    setting";
-
 /// Keeps the warning of this board's status up to date, and saves the measurement.
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
@@ -338,7 +333,7 @@ pub async fn watch_wear(api: Rc<Api>) {
 
         // `report` only updates the status. `warn` also logs, which happens once, when the warning
         // begins.
-        match warning.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
+        match warning.map(|text| CARD_WEAR.report(text)) {
             Some(condition) if was_warning => api.member.health().report(condition),
             Some(condition) => api.member.health().warn(condition),
             None if was_warning => {

@@ -15,7 +15,7 @@ use solder_base::logging;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::health::{DiskUsage, UNRESPONSIVE_FIX};
+use solder_cluster::health::DiskUsage;
 use solder_cluster::member::{MemberInfo, MemberRole, Status};
 use solder_replica::autopilot::Contact;
 
@@ -274,8 +274,8 @@ fn no_quorum_fix(api: &Api) -> String {
         return TOO_OLD_FIX.to_owned();
     }
     format!(
-        "start the other boards, or repair the network. As a last resort, if they are lost for \
-         good, {}",
+        "{}. As a last resort, if they are lost for good, {}",
+        conditions::NO_QUORUM.fix(),
         health.recovery_advice()
     )
 }
@@ -366,7 +366,7 @@ fn board_conditions(
         found.push(condition);
     } else if let Err(error @ PollError::Timeout) = &board.polled {
         found.retain(|condition| !is_unresponsive(condition));
-        found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), UNRESPONSIVE_FIX));
+        found.push(conditions::BOARD_UNRESPONSIVE.report(error.to_string()));
     }
 
     // `all_conditions` may lack the conditions of the other boards.
@@ -394,7 +394,7 @@ fn offline_condition(
     };
 
     // Removing a member is a write, which needs a leader.
-    let mut fix = "check its power, its network and its solder service".to_owned();
+    let mut fix = conditions::BOARD_OFFLINE.fix().to_owned();
     if has_leader {
         fix += &format!(". {}", api.member.health().replacement_advice(name_or_id));
     }

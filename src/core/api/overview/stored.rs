@@ -58,7 +58,7 @@ pub fn incomplete(api: &Api, missing: &str, error: &Error) -> Condition {
         _ => format!("{missing} are not shown, because the store cannot be read now ({error})"),
     };
     let fix = if !api.member.membership().is_alone() {
-        "try again, or run `solder status` on another board"
+        STATUS_INCOMPLETE.fix()
     } else if is_damaged {
         "repair the storage first"
     } else {

@@ -117,10 +117,7 @@ impl TaskFailure {
 }
 
 fn no_failover() -> Condition {
-    conditions::NO_FAILOVER.with(
-        "two boards keep two copies of the data, but cannot fail over",
-        "add a third board with `solder invite`. Any always-on machine can be the third voter",
-    )
+    conditions::NO_FAILOVER.report("two boards keep two copies of the data, but cannot fail over")
 }
 
 /// Orders errors first, then warnings, then the rest.

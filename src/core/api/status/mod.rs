@@ -5,6 +5,7 @@
 //! - `cluster` combines them, and collects their [conditions](solder_client::rpc::Condition).
 //! - `causes` finds the problem that explains a condition, and `consequences` lists its effects.
 //! - `headline` sums up the status in one line.
+//! - `restart` decides whether a board may be stopped.
 //! - `compat` converts what other versions send.
 //!
 //! Different versions exchange these types as JSON. You can add a field, but the existing names and
@@ -17,6 +18,7 @@ mod compat;
 mod consequences;
 mod headline;
 mod part;
+mod restart;
 #[cfg(test)]
 mod tests;
 

@@ -33,7 +33,7 @@ use rustix::fs::fstat;
 
 pub use self::names::{set_member_names, with_member_names};
 pub use self::rate_limit::{RateLimit, Suppressed};
-pub use self::time::{format_utc, now_s, now_utc};
+pub use self::time::{format_local, format_utc, now_s, now_utc};
 pub use crate::secret::hide_secrets;
 
 /// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.

@@ -4,7 +4,9 @@
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
 use jiff::civil::{DateTime, date};
+use jiff::tz::TimeZone;
 
 /// Appends the timestamp of a log line: `2026-05-01T06:07:08.009Z`.
 pub(super) fn write(text: &mut String, now: SystemTime) {
@@ -15,6 +17,15 @@ pub(super) fn write(text: &mut String, now: SystemTime) {
 /// Formats a Unix time in seconds: `2026-05-01T06:07:08Z`.
 pub fn format_utc(seconds: u64) -> String {
     format!("{}Z", date_and_time(seconds))
+}
+
+/// Formats a Unix time in seconds in this machine's time zone, with a format as for `strftime`.
+pub fn format_local(seconds: u64, format: &str) -> String {
+    let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
+    match i64::try_from(seconds).map(Timestamp::from_second) {
+        Ok(Ok(time)) => time.to_zoned(zone).strftime(format).to_string(),
+        _ => format_utc(seconds),
+    }
 }
 
 /// 2025-01-01. A clock that shows an earlier time has not been set.

@@ -25,7 +25,7 @@ pub(crate) enum ClientCommand {
     /// `diskSizeBytes` describe the file system of its data directory. An offline board has only
     /// its name, role, addresses and URLs, and its other fields are null. If no server is running,
     /// `boards` is empty, and the only condition is `server-down`.
-    Status,
+    Status(status::StatusArgs),
     /// Get a key or a range of keys.
     Get(Traceable<get::GetArgs>),
     /// Set the value of a key.
@@ -162,7 +162,7 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
 
     // `args.start` starts tracing if `--trace` is set, and returns the command's own arguments.
     match command {
-        ClientCommand::Status => status::run(session).await,
+        ClientCommand::Status(args) => status::run(args, session).await,
         ClientCommand::Get(args) => get::run(args.start(session), session).await,
         ClientCommand::Put(args) => put::run(args.start(session), session).await,
         ClientCommand::Del(args) => del::run(args, session).await,

@@ -269,6 +269,13 @@ impl Session {
             errln!("{hint}");
         }
     }
+
+    /// Explains a key such as `app/*`, which is probably meant as a pattern.
+    pub fn hint_if_wildcard(&self, key: &[u8]) {
+        let hint = "Note: * is not a wildcard. Give the start of the keys instead, with --prefix if \
+                    the command has that flag.";
+        self.hint_if(key.contains(&b'*'), hint);
+    }
 }
 
 /// Finds the server on this board, which may listen on a non-default address or port.

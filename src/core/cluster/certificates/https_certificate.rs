@@ -181,8 +181,7 @@ impl Certificates {
             *last_warning = Some(text.clone());
         }
 
-        let fix = "check that a voter is online, and that this board's disk is not full";
-        self.health.report(HTTPS_NO_CERTIFICATE.with(text, fix));
+        self.health.report(HTTPS_NO_CERTIFICATE.report(text));
     }
 
     /// Returns the names and addresses that clients may use to reach this board.

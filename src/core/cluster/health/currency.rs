@@ -163,7 +163,6 @@ impl Health {
 
         let age = format_elapsed(self.current_at().elapsed());
         let details = format!("this board has not applied the cluster's changes for {age}");
-        let fix = "check its disk, the MTU of its network, and its log: `journalctl -u solder`";
-        Some(conditions::BOARD_STALLED.with(details, fix))
+        Some(conditions::BOARD_STALLED.report(details))
     }
 }

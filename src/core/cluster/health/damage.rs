@@ -18,8 +18,6 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 
 const REPAIR_IS_OFF: &str = "Solder does not repair it, because `auto-repair` is false";
 const ENABLE_REPAIR: &str = "set `auto-repair = true`, and restart Solder";
-const REPLACE_CARD: &str = "replace this board's SD card, and check its power supply";
-
 #[derive(Default)]
 pub(super) struct DamageReports {
     /// The path of a small file that is damaged, and the fix if its repair fails.
@@ -87,11 +85,10 @@ impl Health {
         }
 
         Some(match record.repairs {
-            ..=1 => {
-                STORAGE_REPAIRED.with(details, format!("if this happens again, {REPLACE_CARD}"))
+            ..=1 => STORAGE_REPAIRED.report(details),
+            count => {
+                CARD_FAILING.report(format!("{details}. Its storage was damaged {count} times"))
             }
-            count => CARD_FAILING
-                .with(format!("{details}. Its storage was damaged {count} times"), REPLACE_CARD),
         })
     }
 
@@ -185,7 +182,7 @@ fn explain_repair(engine: &Engine) -> (String, String) {
             "The damage keeps recurring, so the next repair starts in {}",
             format_elapsed(delay)
         );
-        return (state, REPLACE_CARD.into());
+        return (state, CARD_FAILING.fix().into());
     }
     // Having a leader is not enough, because its database may be damaged too.
     if engine.policies().transfers.received().is_some() {

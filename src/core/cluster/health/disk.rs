@@ -55,17 +55,16 @@ impl DiskUsage {
 
         let free = format_size(self.free_bytes, SizeStyle::Plain);
         let size = format_size(self.size_bytes, SizeStyle::Plain);
-        let fix = "free some space on that board";
         if self.free_bytes >= FULL_BELOW_BYTES {
             let details = format!("the disk is nearly full ({free} of {size} free)");
-            return Some(conditions::DISK_NEARLY_FULL.with(details, fix));
+            return Some(conditions::DISK_NEARLY_FULL.report(details));
         }
 
         let details = format!(
             "the disk is full ({free} of {size} free). The board rejects puts once it has used up \
              the space that it has reserved"
         );
-        Some(conditions::DISK_FULL.with(details, fix).into_warning())
+        Some(conditions::DISK_FULL.with(details, conditions::DISK_NEARLY_FULL.fix()).into_warning())
     }
 }
 
@@ -103,8 +102,7 @@ impl DiskMonitor {
         }
 
         let details = format!("the disk is slow (a sync takes {} ms)", sync.duration.as_millis());
-        let fix = "stop other programs that write to the disk, or replace the SD card";
-        Some(conditions::DISK_SLOW.with(details, fix))
+        Some(conditions::DISK_SLOW.report(details))
     }
 
     /// Logs a warning each time that the data gets close to a quota.
@@ -151,8 +149,7 @@ fn paused_condition(engine: &Engine, id: NodeId) -> Condition {
     let member = engine.view().describe_member(id);
     let details =
         format!("the disk of {member} is full, so the cluster continues without that member");
-    let fix = "free some space on that board. It then catches up automatically";
-    conditions::DISK_FULL.with(details, fix).about_board(id, engine.view().display_name(id))
+    conditions::DISK_FULL.report(details).about_board(id, engine.view().display_name(id))
 }
 
 /// Returns a condition if this board's disk or map is full. The board may then never receive the
@@ -213,9 +210,7 @@ impl Health {
         let details = format!(
             "the disk of {name} has not finished a write for {age}, so that board cannot {effect}"
         );
-        let fix = "check `dmesg` on that board. If the disk does not recover, switch the board off \
-                   and on, and replace its SD card";
-        Some(conditions::DISK_HUNG.with(details, fix))
+        Some(conditions::DISK_HUNG.report(details))
     }
 
     /// Warns about this board's free space, unless `found` already says that its disk is full.

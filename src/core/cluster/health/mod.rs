@@ -50,10 +50,6 @@ use crate::threads::liveness::Liveness;
 /// respond.
 const COLLECT_SHARE: f32 = 0.7;
 
-/// What to do about a member that is connected, but does not respond in time.
-pub const UNRESPONSIVE_FIX: &str = "check whether its process is stopped or its disk is stuck. On a \
-                                    slow network, raise --election-timeout with `solder cluster set`";
-
 /// Keeps the leader's response far below the size of a frame.
 const CONDITIONS_MAX: usize = 500;
 
@@ -317,7 +313,7 @@ impl Health {
         let details =
             format!("it did not respond in time, so {whose} problems may be missing here");
         let name = self.engine.member_row(id).unwrap_or_default().name;
-        vec![BOARD_UNRESPONSIVE.with(details, UNRESPONSIVE_FIX).about_board(id, name)]
+        vec![BOARD_UNRESPONSIVE.report(details).about_board(id, name)]
     }
 
     /// Describes the progress of the log replay, or returns `None` once it is complete.

@@ -270,9 +270,7 @@ impl VoterConnectivity {
             "{summary}, but they follow a leader that this board cannot reach. Unreachable: {}",
             format_missing(&self.missing)
         );
-        let fix = "start the unreachable boards, or repair the network to them. If that does not \
-                   help, check the reachable boards";
-        conditions::LEADER_UNREACHABLE.with(details, fix)
+        conditions::LEADER_UNREACHABLE.report(details)
     }
 
     /// Lists the missing voters. Suggests recovery only once all of them have been unreachable for

@@ -133,13 +133,10 @@ pub(super) fn condition(engine: &Engine) -> Option<Condition> {
     let awaited: Vec<_> = node.awaited_voters().map(|id| engine.view().display_name(id)).collect();
     if !awaited.is_empty() {
         let awaited = awaited.join(", ");
-        return Some(STORAGE_ROLLED_BACK.with(
-            format!(
-                "this board's storage was rolled back. It has all data again, but does not vote \
+        return Some(STORAGE_ROLLED_BACK.report(format!(
+            "this board's storage was rolled back. It has all data again, but does not vote \
                  until it has heard from every voter. It is waiting for {awaited}"
-            ),
-            "start each of those boards, or remove it with `solder member remove NAME`",
-        ));
+        )));
     }
 
     let state = if node.is_leader_confirmed() {

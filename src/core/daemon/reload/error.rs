@@ -13,8 +13,6 @@ use crate::ReloadRefusal;
 /// A config error may quote a value of any length, and conditions are sent to other boards.
 const REASON_CHARS_MAX: usize = 1000;
 
-const CORRECT_THE_FILE: &str = "correct the file, then run `sudo solder reload`";
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReloadError {
     #[error(transparent)]
@@ -72,7 +70,7 @@ impl ReloadError {
 
     fn fix(&self) -> String {
         match self {
-            Self::Invalid(_) | Self::StillInvalid(_) => CORRECT_THE_FILE.into(),
+            Self::Invalid(_) | Self::StillInvalid(_) => CONFIG_INVALID.fix().into(),
             Self::Unreadable(path) => format!(
                 "run `sudo chgrp solder {0}` and `sudo chmod g+rX {0}`, then reload again",
                 path.display()
@@ -95,7 +93,7 @@ impl ReloadError {
 pub(super) fn fallback_condition(reason: &str) -> Condition {
     let details =
         format!("{} Solder has started with the last valid configuration", sentence(reason));
-    let mut condition = CONFIG_INVALID.with(details, CORRECT_THE_FILE);
+    let mut condition = CONFIG_INVALID.report(details);
     condition.severity = "error".to_owned();
     condition
 }

@@ -295,10 +295,10 @@ impl Reloader<'_> {
         if needs_restart.is_empty() {
             self.status.clear(RESTART_NEEDED);
         } else {
-            self.status.report(RESTART_NEEDED.with(
-                format!("these changed settings need a restart: {}", needs_restart.join(", ")),
-                "run `sudo systemctl restart solder`",
-            ));
+            self.status.report(RESTART_NEEDED.report(format!(
+                "these changed settings need a restart: {}",
+                needs_restart.join(", ")
+            )));
         }
 
         let mut summary = "reloaded the configuration".to_owned();

@@ -1,5 +1,6 @@
 //! Serves the history of a device, fetching it from the device's board if necessary:
 //! `/page/past?device=hall/temperature`. Add `&hours=24` to limit the measurements to that period.
+//! `&since=UNIX_TIME` limits all entries, and adds `on_time`, which is an [`OnTime`].
 //!
 //! ```text
 //! {"measured":[[1766600100,21.6,20.9,22]],"changes":[[1766600160,"on","phone"]]}
@@ -23,7 +24,7 @@ use solder_base::signal::Boxed;
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_device_logic::{DeviceName, KeyPart};
-use solder_device_runtime::{DeviceHistory, StateChange};
+use solder_device_runtime::{DeviceHistory, OnTime, StateChange};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, DEVICE_LIST, Exchange, HandlerResult, bad_request, view,
@@ -38,15 +39,20 @@ const SECONDS_PER_HOUR: i64 = 60 * 60;
 #[derive(Serialize, Deserialize)]
 enum BoardCall {
     /// What `/page/past` returns for one of the board's own devices.
-    DeviceHistory { name: String, hours: u32 },
+    DeviceHistory {
+        name: String,
+        hours: u32,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        since_s: Option<u32>,
+    },
 }
 
 pub(crate) fn serve_board_call<'a>(
     api: &'a Api,
     body: &str,
 ) -> Option<Boxed<'a, ApiResult<Value>>> {
-    let BoardCall::DeviceHistory { name, hours } = serde_json::from_str(body).ok()?;
-    Some(Box::pin(async move { own_history(api, &name, hours).await }))
+    let BoardCall::DeviceHistory { name, hours, since_s } = serde_json::from_str(body).ok()?;
+    Some(Box::pin(async move { own_history(api, &name, hours, since_s).await }))
 }
 
 pub(crate) async fn handle_history(
@@ -55,7 +61,7 @@ pub(crate) async fn handle_history(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     check_origin(exchange)?;
-    let query = query::parse_strict(exchange.query(), &["device", "hours", "here"])?;
+    let query = query::parse_strict(exchange.query(), &["device", "hours", "since", "here"])?;
     let name = query.first("device").unwrap_or_default();
     let device = DeviceName::parse(name).ok_or_else(|| {
         bad_request(format!("invalid device name {name:?}. Use BOARD/NAME, such as kitchen/lamp"))
@@ -69,8 +75,13 @@ pub(crate) async fn handle_history(
         }
     };
 
+    let Ok(since_s) = query.first("since").map(str::parse).transpose() else {
+        return Err(bad_request("since must be a Unix time in seconds").into());
+    };
+
     if device.board == api.member.name() {
-        let build = async { Ok(List::json(&own_history(api, &device.name, hours).await?)) };
+        let build =
+            async { Ok(List::json(&own_history(api, &device.name, hours, since_s).await?)) };
         return api.send_list(DEVICE_LIST, caller, exchange, build).await;
     }
     if query.flag("here")? {
@@ -79,19 +90,25 @@ pub(crate) async fn handle_history(
         let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
     }
-    send_json(exchange, forward(api, &device, hours).await?).await
+    send_json(exchange, forward(api, &device, hours, since_s).await?).await
 }
 
 /// Returns the history of one of this board's devices.
-async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<Value> {
+async fn own_history(api: &Api, name: &str, hours: u32, since_s: Option<u32>) -> ApiResult<Value> {
     let view = view(api)?;
     if let Some(agent) = view.agent().filter(|agent| agent.has_started()) {
         view.history().catch_up(agent).await;
     }
 
     let period_s = i64::from(hours) * SECONDS_PER_HOUR;
-    let history = view.history().query(name, period_s).await;
+    let (history, on_time): (_, Option<OnTime>) = match since_s {
+        Some(since_s) => view.history().query_since(name, since_s.into()).await,
+        None => (view.history().query(name, period_s).await, None),
+    };
     let mut response = history_json(&history);
+    if let Some(on_time) = on_time {
+        response["on_time"] = json!(on_time);
+    }
     if let Some((at_s, sample)) = view.history().running_sample(name) {
         response["running"] = json!([at_s, sample.last, sample.low, sample.high]);
     }
@@ -99,8 +116,13 @@ async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<Value> {
 }
 
 /// Fetches the history from the device's board.
-async fn forward(api: &Api, device: &DeviceName, hours: u32) -> ApiResult<Value> {
-    let call = BoardCall::DeviceHistory { name: device.name.clone(), hours };
+async fn forward(
+    api: &Api,
+    device: &DeviceName,
+    hours: u32,
+    since_s: Option<u32>,
+) -> ApiResult<Value> {
+    let call = BoardCall::DeviceHistory { name: device.name.clone(), hours, since_s };
     let response = peers::get_from_board(&api.member, &device.board, &call).await;
     response.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))
 }

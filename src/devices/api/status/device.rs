@@ -135,11 +135,10 @@ fn hardware_condition(name: &str, state: &DeviceState, has_alarm: bool) -> Optio
     } else if has_failed && state.is_virtual {
         Some(DEVICE_FAILED.with(reason, virtual_device_fix(name, state)))
     } else if has_failed || is_stuck {
-        let fix = "check its wiring or its program, and its entry in the board's config file";
-        Some(DEVICE_FAILED.with(reason, fix))
+        Some(DEVICE_FAILED.report(reason))
     } else if state.throttled {
         let details = "throttled: it changes too often, so its reports or wires are delayed";
-        Some(DEVICE_THROTTLED.with(details, ""))
+        Some(DEVICE_THROTTLED.report(details))
     } else {
         None
     }

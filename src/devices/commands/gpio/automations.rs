@@ -9,7 +9,9 @@ use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use solder_cli::{Format, Output, Report, Session};
-use solder_device_logic::{Automation, AutomationStatus, DeviceState, KeyPart, Overview};
+use solder_device_logic::{
+    Automation, AutomationStatus, DeviceState, KeyPart, Overview, describe_stored,
+};
 use solder_process::CliResult;
 
 use super::list::filter_board;
@@ -182,9 +184,8 @@ impl Report for AutomationList {
         let mut rows = vec![["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned)];
         for entry in entries(&self.selected, self.listing) {
             let status = entry.status(&self.overview);
-            rows.push(
-                [entry.source().as_str(), entry.output, entry.value, &status].map(str::to_owned),
-            );
+            let sentence = describe_stored(&entry.part, entry.value);
+            rows.push([entry.source(), entry.output.to_owned(), sentence, status]);
         }
 
         let columns = if self.listing == Listing::All { 4 } else { 3 };

@@ -8,7 +8,7 @@ use clap::Args;
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session, prompt};
 use solder_device_logic::{
-    Automation, Combine, DeviceName, DeviceState, KeyPart, OutputKey, Overview,
+    Automation, Combine, DeviceName, DeviceState, KeyPart, OutputKey, Overview, describe_stored,
 };
 use solder_process::terminal::escape_line;
 use solder_process::{CliError, CliResult, ErrorCode};
@@ -151,7 +151,11 @@ fn list_automations(state: &DeviceState) -> String {
     let mut lines = Vec::new();
     for (part, value) in state.automation_keys() {
         if !Automation::parse(&part, value).is_ok_and(|automation| automation.is_button()) {
-            lines.push(format!("  {}: {}", part.automation_id(), escape_line(value)));
+            lines.push(format!(
+                "  {}: {}",
+                part.automation_id(),
+                escape_line(&describe_stored(&part, value))
+            ));
         }
     }
     lines.join("\n")

@@ -6,14 +6,15 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize, Serializer};
 use solder_base::input;
-use solder_base::logging::format_utc;
+use solder_base::logging::{format_local, format_utc};
 use solder_cli::{Format, Output, Report, Session};
 use solder_client::client::ErrorKind;
-use solder_device_logic::DeviceState;
+use solder_device_logic::{DeviceKind, DeviceState};
+use solder_device_runtime::OnTime;
 use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::list::{LOCAL_TIME_FORMAT, describe_cause};
-use super::{lookup, requests};
+use super::{lookup, requests, since};
 
 /// The response of `/page/past`.
 #[derive(Deserialize)]
@@ -23,21 +24,55 @@ struct HistoryResponse {
     /// The interval that has not ended yet.
     running: Option<(UnixTime, f64, f64, f64)>,
     events: Vec<Event>,
+    on_time: Option<OnTime>,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 struct HistoryReport {
     device: String,
     measurements: Vec<Measurement>,
     changes: Vec<Event>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     held_off: Vec<Event>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total: Option<Total>,
     /// `changes` and `held_off` in the order in which they happened.
     #[serde(skip)]
     events: Vec<Event>,
     /// The device by which values are rounded. Scripts get exact values.
     #[serde(skip)]
     rounding: Option<DeviceState>,
+}
+
+/// How long an output was on.
+#[derive(Serialize)]
+struct Total {
+    since: UnixTime,
+    on_seconds: u64,
+    unknown_seconds: u64,
+}
+
+impl Total {
+    fn describe(&self) -> String {
+        let since = self.since.local();
+        let on = format_hours(self.on_seconds);
+        match self.unknown_seconds {
+            0 => format!("On for {on} since {since}"),
+            unknown => format!(
+                "On for at least {on} since {since}. The history does not cover {} of that time",
+                format_hours(unknown)
+            ),
+        }
+    }
+}
+
+/// Formats seconds as `40 s`, `5 min 40 s` or `30 h 5 min`.
+fn format_hours(seconds: u64) -> String {
+    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
+        (0, 0, seconds) => format!("{seconds} s"),
+        (0, minutes, seconds) => format!("{minutes} min {seconds} s"),
+        (hours, minutes, _) => format!("{hours} h {minutes} min"),
+    }
 }
 
 /// The last, lowest and highest value of a sensor in one interval.
@@ -72,7 +107,7 @@ fn is_zero(count: &u32) -> bool {
 }
 
 impl Event {
-    fn row(&self, zone: &TimeZone) -> [String; 3] {
+    fn row(&self) -> [String; 3] {
         let mut state = self.state.as_str();
         let mut cause = describe_cause(&self.by).to_owned();
         if !self.detail.is_empty() {
@@ -85,7 +120,7 @@ impl Event {
                 cause = format!("{cause}, although {rule} wanted on");
             }
         }
-        [self.time.local(zone), state.to_owned(), cause]
+        [self.time.local(), state.to_owned(), cause]
     }
 }
 
@@ -94,11 +129,8 @@ impl Event {
 struct UnixTime(u64);
 
 impl UnixTime {
-    fn local(self, zone: &TimeZone) -> String {
-        match i64::try_from(self.0).map(Timestamp::from_second) {
-            Ok(Ok(time)) => time.to_zoned(zone.clone()).strftime(LOCAL_TIME_FORMAT).to_string(),
-            _ => format_utc(self.0),
-        }
+    fn local(self) -> String {
+        format_local(self.0, LOCAL_TIME_FORMAT)
     }
 }
 
@@ -110,8 +142,6 @@ impl Serialize for UnixTime {
 
 impl Report for HistoryReport {
     fn write_text(&self, output: &mut Output, format: Format) {
-        let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
-
         if !self.measurements.is_empty() {
             let mut rows = vec![["TIME", "VALUE", "MIN", "MAX"].map(str::to_owned)];
             for Measurement { time, value, min, max } in &self.measurements {
@@ -119,7 +149,7 @@ impl Report for HistoryReport {
                     Some(device) => device.rounded(&number.to_string()),
                     None => number.to_string(),
                 });
-                rows.push([time.local(&zone), value, min, max]);
+                rows.push([time.local(), value, min, max]);
             }
             output.list(&rows, format);
         }
@@ -131,34 +161,72 @@ impl Report for HistoryReport {
                     let note = format!("{} more not shown", event.omitted);
                     rows.push(["...".to_owned(), String::new(), note]);
                 }
-                rows.push(event.row(&zone));
+                rows.push(event.row());
             }
             output.list(&rows, format);
+        }
+
+        if let Some(total) = &self.total {
+            output.line(total.describe());
         }
     }
 }
 
-pub(super) async fn run(name: &str, session: &Session) -> CliResult {
+pub(super) async fn run(name: &str, since: Option<&str>, session: &Session) -> CliResult {
+    let since = since.map(parse_since).transpose()?;
     let mut overview = requests::overview(session).await?;
     let device = lookup(name, &overview)?.to_string();
-    let rounding = overview.devices.remove(&device).filter(|_| io::stdout().is_terminal());
-    let HistoryResponse { mut measured, running, events } = fetch(&device, session).await?;
+    let state = overview.devices.remove(&device);
+    let is_output = state.as_ref().is_some_and(|state| state.kind == DeviceKind::Output);
+    let rounding = state.filter(|_| io::stdout().is_terminal());
+
+    let HistoryResponse { mut measured, running, mut events, on_time } =
+        fetch(&device, since, session).await?;
     measured.extend(running);
 
+    let mut total = None;
+    if let Some(since) = since {
+        // A board with version 0.5 sends all entries.
+        measured.retain(|(time, ..)| time.0 >= since.0);
+        events.retain(|event| event.time.0 >= since.0);
+        total = on_time.filter(|_| is_output).map(|OnTime { on_s, unknown_s }| Total {
+            since,
+            on_seconds: on_s,
+            unknown_seconds: unknown_s,
+        });
+        let hint = "Note: there is no total, because the board needs an upgrade or has no clock.";
+        session.hint_if(is_output && total.is_none(), hint);
+    }
+
     let is_empty = measured.is_empty() && events.is_empty();
-    session.hint_if(is_empty, &format!("{device} has no history yet"));
+    let period = if since.is_some() { "in that time" } else { "yet" };
+    session.hint_if(is_empty && total.is_none(), &format!("{device} has no history {period}"));
 
     let (held_off, changes) = events.iter().cloned().partition(|event| event.wanted_by.is_some());
-    let mut report =
-        HistoryReport { device, changes, held_off, events, rounding, ..HistoryReport::default() };
-    for (time, value, min, max) in measured {
-        report.measurements.push(Measurement { time, value, min, max });
-    }
+    let measurements = measured
+        .into_iter()
+        .map(|(time, value, min, max)| Measurement { time, value, min, max })
+        .collect();
+    let report = HistoryReport { device, measurements, changes, held_off, total, events, rounding };
     session.printer().print(&report)
 }
 
-async fn fetch(device: &str, session: &Session) -> CliResult<HistoryResponse> {
-    let path = format!("/page/past?device={}", input::percent_encode(device, b"/"));
+fn parse_since(text: &str) -> CliResult<UnixTime> {
+    let now = Timestamp::now().to_zoned(TimeZone::try_system().unwrap_or(TimeZone::UTC));
+    let start = since::parse(text, &now).map_err(CliError::usage)?;
+    Ok(UnixTime(start.as_second().try_into().unwrap_or(0)))
+}
+
+async fn fetch(
+    device: &str,
+    since: Option<UnixTime>,
+    session: &Session,
+) -> CliResult<HistoryResponse> {
+    let mut path = format!("/page/past?device={}", input::percent_encode(device, b"/"));
+    if let Some(UnixTime(since_s)) = since {
+        path += &format!("&since={since_s}");
+    }
+
     match session.client.request_text("GET", &path).await {
         Ok(body) => Ok(serde_json::from_str(&body)?),
         Err(error) if error.kind() == ErrorKind::HttpStatus(404) => {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
     Control, DeviceName, DeviceState, Health, KeyPart, Limit, OutputKey, Overview, Priority,
-    RuleCondition, RuleConditionStatus,
+    RuleCondition, RuleConditionStatus, describe_stored,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -74,7 +74,7 @@ impl Report for LimitReport<'_> {
 
     fn write_text(&self, output: &mut Output, _: Format) {
         let device = &self.output;
-        output.line(match self.limit {
+        output.line(match self.limit.map(|limit| describe_stored(&KeyPart::Limit, limit)) {
             Some(limit) if self.confirmed => format!("{device} may be on only {limit}"),
             Some(limit) => format!("the stored limit of {device} is now: {limit}"),
             None => format!("{device} no longer has a limit"),
@@ -96,7 +96,8 @@ impl Report for LimitList<'_> {
     fn write_text(&self, output: &mut Output, format: Format) {
         let mut rows = vec![["OUTPUT", "LIMIT", "STATUS"].map(str::to_owned)];
         for entry in &self.0 {
-            rows.push([entry.output, entry.limit, &entry.status].map(str::to_owned));
+            let limit = describe_stored(&KeyPart::Limit, entry.limit);
+            rows.push([entry.output, &limit, &entry.status].map(str::to_owned));
         }
         output.list(&rows, format);
     }

@@ -24,6 +24,7 @@ mod rule_edit;
 mod schedule;
 mod set;
 mod short_names;
+mod since;
 mod why;
 mod windows;
 mod wire;
@@ -118,9 +119,15 @@ pub(crate) enum GpioCommand {
     /// other device, including a set point, has its changes and the rule, limit or command behind
     /// each. "held off" means that a rule wanted the output on, but it stayed off. Times are in
     /// this machine's time zone, or in UTC with `-w json`. The device's board must be online.
+    ///
+    /// With --since, the command adds up the time that an output was on. The time between its last
+    /// recorded change to on and a power cut counts as unknown, and so do changes that were dropped.
     History {
         /// The device, as BOARD/NAME.
         device: String,
+        /// Show only the time since then, such as 24h, 7d, today, 06:00 or 2027-01-31.
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        since: Option<String>,
     },
     /// Switch one or more outputs on any board
     ///
@@ -310,7 +317,9 @@ pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResul
             list::print(&own_board::read_all_or_own(session).await?, board.as_deref(), all, session)
         }
         GpioCommand::Get { device } => get::run(&device, session).await,
-        GpioCommand::History { device } => history::run(&device, session).await,
+        GpioCommand::History { device, since } => {
+            history::run(&device, since.as_deref(), session).await
+        }
         GpioCommand::Add(args) => define::add::run(&args, session).await,
         GpioCommand::Edit(args) => define::edit::run(&args, session).await,
         GpioCommand::Remove { name } => define::remove::run(&name, session).await,

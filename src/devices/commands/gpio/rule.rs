@@ -8,7 +8,7 @@ use solder_base::input;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
     Automation, AutomationStatus, DeviceName, Form, IfUnknown, KeyPart, Level, OutputKey, Overview,
-    RuleCondition, RuleOptions, parse_level,
+    RuleCondition, RuleOptions, describe_stored, parse_level,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -170,7 +170,8 @@ impl Report for RuleList<'_> {
     fn write_text(&self, output: &mut Output, format: Format) {
         let mut rows = vec![["OUTPUT", "NAME", "RULE", "STATUS"].map(str::to_owned)];
         for rule in &self.0 {
-            rows.push([rule.output, rule.name, rule.does, &rule.status].map(str::to_owned));
+            let sentence = describe_stored(&KeyPart::Rule(rule.name.to_owned()), rule.does);
+            rows.push([rule.output, rule.name, &sentence, &rule.status].map(str::to_owned));
         }
         output.list(&rows, format);
     }

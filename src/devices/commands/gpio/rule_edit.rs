@@ -6,6 +6,7 @@ use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
     Automation, Combine, DeviceName, Form, OutputKey, Overview, RuleCondition, Trigger,
+    describe_stored,
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -90,7 +91,10 @@ impl Report for RuleReport<'_> {
         let source = source(self.key);
         let device = &self.output;
         match self.does {
-            Some(rule) => output.line(format_args!("{source} switches {device}: {rule}")),
+            Some(rule) => {
+                let rule = describe_stored(&self.key.part, rule);
+                output.line(format_args!("{source} switches {device}: {rule}"));
+            }
             None => output.line(format_args!("{source} no longer switches {device}")),
         }
         if let Some(mode) = self.chosen_mode {

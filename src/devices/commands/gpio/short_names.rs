@@ -96,7 +96,7 @@ fn device_arguments(command: &mut GpioCommand) -> Vec<&mut String> {
         | GpioCommand::Remove { .. }
         | GpioCommand::Rename(_) => Vec::new(),
         GpioCommand::Get { device }
-        | GpioCommand::History { device }
+        | GpioCommand::History { device, .. }
         | GpioCommand::Why { output: device }
         | GpioCommand::Pulse { device }
         | GpioCommand::Cancel { device }

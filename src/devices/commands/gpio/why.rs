@@ -6,7 +6,7 @@
 //!    1 safety        -
 //! -> 2 limit         off    house/floor below 28 until 30: false (40 °C)
 //!    3 override      -
-//!    4 rules         on     rule warm on while house/bath below 20: on until 20 (house/bath: 18 °C)
+//!    4 rules         on     rule warm: on while house/bath is below 20. Now on until 20 (house/bath: 18 °C)
 //!    5 last command  -
 //! ```
 //!
@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::{
-    Combine, Control, DeviceName, DeviceState, Health, Overview, Priority, PriorityRow,
-    RuleCondition, RuleConditionStatus,
+    Combine, Control, DeviceName, DeviceState, Health, KeyPart, Overview, Priority, PriorityRow,
+    RuleCondition, RuleConditionStatus, describe_stored,
 };
 use solder_process::CliResult;
 
@@ -179,7 +179,7 @@ impl Explanation<'_> {
             }
             (_, Some(stored)) => {
                 let status = limit::status(self.state);
-                vec![format!("{stored}: {status}")]
+                vec![format!("{}: {status}", describe_stored(&KeyPart::Limit, stored))]
             }
             (_, None) => Vec::new(),
         }
@@ -217,10 +217,10 @@ impl Explanation<'_> {
         let mut lines = Vec::new();
         for (part, rule) in self.state.automation_keys() {
             let source = part.automation_id();
-            let line = match self.state.progress.get(&source) {
-                Some(progress) => format!("{source} {rule}: {}", describe_progress(progress)),
-                None => format!("{source} {rule}"),
-            };
+            let mut line = format!("{source}: {}", describe_stored(&part, rule));
+            if let Some(progress) = self.state.progress.get(&source) {
+                line += &format!(". Now {}", describe_progress(progress));
+            }
             lines.push(with_readings(line, &part, rule, self.overview));
         }
         lines

@@ -13,7 +13,7 @@ use solder_base::input;
 use solder_cli::{Session, values};
 use solder_device_logic::{
     Automation, DeviceName, Form, Gesture, IfUnknown, KeyPart, Level, OutputKey, Overview,
-    PhraseError, Quantity, RuleCondition, Threshold, Trigger, Wire, parse_level,
+    PhraseError, Quantity, RuleCondition, Threshold, Trigger, Wire, describe_stored, parse_level,
 };
 use solder_process::{CliError, CliResult};
 
@@ -201,7 +201,7 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
 fn print_replaced(key: &OutputKey, new: &Automation, args: &WireArgs) {
     let Ok(old) = rule_edit::stored(key) else { return };
     if old.form != new.form {
-        errln!("Note: this replaces '{old}'.");
+        errln!("Note: this replaces: {}.", describe_stored(&key.part, &old.to_string()));
     }
     for flag in args.dropped_flags(&old.form) {
         errln!("Warning: {flag} no longer applies, because the command did not repeat it.");

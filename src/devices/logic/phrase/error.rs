@@ -1,6 +1,7 @@
 //! Errors in a phrase, and the common ways to write what a condition cannot say.
 
-use super::{Clause, NO_BOARD, Quantity, is_any};
+use super::simplify::Compared;
+use super::{Clause, IsDevice, NO_BOARD, Phrase, Quantity, is_any};
 use crate::action::excerpt;
 use crate::{AmbiguousWindow, AutomationError, DeviceName, TimeOfDay};
 
@@ -38,6 +39,11 @@ pub enum PhraseError {
     Equality { subject: String, value: String },
     #[error("a condition cannot use `between`: write '{correction}'")]
     Between { correction: String },
+    #[error(
+        "`until` takes the value at which the same device has turned back: write for example \
+         'hall/temp below 20 until 21'"
+    )]
+    Until,
 
     #[error("{device} measures in {unit}, not in {typed}. Convert the values")]
     WrongUnit { device: DeviceName, unit: String, typed: String },
@@ -52,7 +58,24 @@ impl From<AmbiguousWindow> for PhraseError {
 }
 
 /// Explains a condition that has no reading with known devices. `phrase` starts with it.
-pub(super) fn diagnose(condition: &str, phrase: &str) -> Option<PhraseError> {
+pub(super) fn diagnose(condition: &str, phrase: &str, is_device: IsDevice) -> Option<PhraseError> {
+    let error = find_mistake(condition, phrase)?;
+
+    // A correction that has a mistake of its own would send the user in circles.
+    let correction = match &error {
+        PhraseError::Inclusive { correction, .. } | PhraseError::Between { correction } => {
+            correction.clone()
+        }
+        PhraseError::Equality { subject, value } => format!("{subject} above {value}"),
+        _ => return Some(error),
+    };
+    if find_mistake(&correction, &correction).is_some_and(|it| it != PhraseError::Until) {
+        return Some(AutomationError::InvalidCondition { excerpt: excerpt(condition) }.into());
+    }
+    Some(Phrase::parse(&correction, is_device).err().unwrap_or(error))
+}
+
+fn find_mistake(condition: &str, phrase: &str) -> Option<PhraseError> {
     let padded = format!(" {condition} ");
     if split_at(&padded, " or ").is_some() || condition.contains("||") {
         return Some(PhraseError::Or);
@@ -61,20 +84,32 @@ pub(super) fn diagnose(condition: &str, phrase: &str) -> Option<PhraseError> {
         return between(phrase).map(|correction| PhraseError::Between { correction });
     }
 
-    for (operator, side) in INCLUSIVE_OPERATORS {
-        if let Some((subject, bounds)) = split_at(condition, operator) {
-            let correction = format!("{subject} {side} {bounds}");
-            return Some(PhraseError::Inclusive { operator, correction });
-        }
+    if let Some((operator, _)) = INCLUSIVE_OPERATORS.iter().find(|(it, _)| condition.contains(it)) {
+        return Some(PhraseError::Inclusive { operator, correction: exclusive(phrase) });
     }
 
     if let Some((before, after)) = NEGATIONS.iter().find_map(|word| split_at(&padded, word)) {
         return Some(PhraseError::Negation { opposite: opposite(&format!("{before} {after}")) });
     }
 
+    if let Some((start, end)) = split_at(&padded, " until ")
+        && (Compared::find(start).is_none() || Compared::find(&format!(" {end}")).is_some())
+    {
+        return Some(PhraseError::Until);
+    }
+
     let (subject, value) = EQUALS.iter().find_map(|operator| split_at(condition, operator))?;
     let is_number = Quantity::parse(value).is_ok() && !matches!(value, "0" | "1");
     is_number.then(|| PhraseError::Equality { subject: subject.to_owned(), value: excerpt(value) })
+}
+
+/// Replaces every `<=` and `>=`.
+fn exclusive(phrase: &str) -> String {
+    let mut text = phrase.to_owned();
+    for (operator, side) in INCLUSIVE_OPERATORS {
+        text = text.replace(operator, &format!(" {side} "));
+    }
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Rewrites `temp between 5 and 30` and `between 6pm and 11pm`.
@@ -103,7 +138,7 @@ fn opposite_advice(opposite: Option<&str>) -> String {
 }
 
 /// Splits a text around the first occurrence of a lowercase word, in upper or lower case.
-fn split_at<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
+pub(super) fn split_at<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
     let index = text.to_ascii_lowercase().find(word)?;
     Some((text[..index].trim(), text[index + word.len()..].trim()))
 }

@@ -13,12 +13,14 @@
 mod error;
 mod normalizer;
 mod quantity;
+mod simplify;
 
 use solder_base::input;
 
 pub use self::error::PhraseError;
 pub use self::normalizer::Normalizer;
 pub use self::quantity::Quantity;
+use super::action::excerpt;
 use super::condition::{CONDITIONS_MAX, split_timer};
 use super::{AmbiguousWindow, AutomationError, DeviceName, Overview, RuleCondition};
 
@@ -50,6 +52,7 @@ impl Phrase {
         let mut clauses: Vec<Clause> = Vec::new();
         let mut text = input::unquote(raw).trim_end_matches(';').to_owned();
         while clauses.len() < CONDITIONS_MAX {
+            text = simplify_first(&text, is_device).unwrap_or(text);
             let (clause, rest) = parse_first(&text, is_device)?;
             let next = rest.map(|rest| with_subject(rest, &clause.condition, is_device));
             clauses.push(clause);
@@ -97,6 +100,21 @@ impl Phrase {
     }
 }
 
+/// Rewrites the first condition of a text, unless it can be read as it is.
+fn simplify_first(text: &str, is_device: IsDevice) -> Option<String> {
+    if starts_with_condition(text, is_device) {
+        return None;
+    }
+
+    let (first, rest) = splits(text)[0];
+    let simpler = simplify::simplify(first)?;
+    Some(rest.map_or(simpler.clone(), |rest| format!("{simpler} and {rest}")))
+}
+
+fn starts_with_condition(text: &str, is_device: IsDevice) -> bool {
+    splits(text).iter().any(|(first, _)| Clause::with_known_devices(first, is_device).is_some())
+}
+
 /// Parses the first condition of a text. Also returns what follows its separator.
 fn parse_first<'a>(
     text: &'a str,
@@ -111,10 +129,14 @@ fn parse_first<'a>(
 
     // The caller decides what a device that does not exist means.
     let (first, rest) = splits[0];
-    match error::diagnose(first, text) {
-        Some(error) => Err(error),
-        None => Ok((Clause::with_any_devices(first)?, rest)),
+    if let Some(error) = error::diagnose(first, text, is_device) {
+        return Err(error);
     }
+    let clause = Clause::with_any_devices(first)?;
+    if clause.condition.devices().any(|device| device.to_string().contains(['<', '>', '='])) {
+        return Err(AutomationError::InvalidCondition { excerpt: excerpt(first) }.into());
+    }
+    Ok((clause, rest))
 }
 
 /// Returns each way to split off a first condition, from the shortest to the whole text.
@@ -147,11 +169,9 @@ fn without_while(text: &str) -> &str {
 fn with_subject(text: &str, previous: &RuleCondition, is_device: IsDevice) -> String {
     let lacks_subject = text.starts_with(['<', '>'])
         || text.split_whitespace().next().is_some_and(|word| is_any(word, &["below", "above"]));
-    let is_complete =
-        || splits(text).iter().any(|(it, _)| Clause::with_known_devices(it, is_device).is_some());
 
     match previous.comparison() {
-        Some(comparison) if lacks_subject && !is_complete() => {
+        Some(comparison) if lacks_subject && !starts_with_condition(text, is_device) => {
             format!("{} {text}", typed_name(&comparison.device))
         }
         _ => text.to_owned(),

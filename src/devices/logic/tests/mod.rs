@@ -1,5 +1,6 @@
 //! Tests that span several modules.
 
+mod advice;
 mod checks;
 mod phrases;
 mod planner;

@@ -4,7 +4,7 @@ use super::{device, house};
 use crate::{KeyPart, Limit, Normalizer, Phrase, PhraseError};
 
 /// Returns the stored form, without the name of the board and the first `while`.
-fn read(text: &str) -> Result<String, PhraseError> {
+pub(super) fn read(text: &str) -> Result<String, PhraseError> {
     let overview = house();
     let full_name =
         |name: &str| format!("house/{}", name.to_lowercase().trim_start_matches("house/"));
@@ -13,8 +13,11 @@ fn read(text: &str) -> Result<String, PhraseError> {
     if let Some(window) = phrase.ambiguity() {
         return Err(window.clone().into());
     }
-    let conditions =
-        phrase.resolve(&overview, |name| Ok(device(&full_name(name))), |error| error)?;
+    let find_device = |name: &str| {
+        assert!(!name.contains(['<', '>', '=']), "{text:?} is reported as the device {name:?}");
+        Ok(device(&full_name(name)))
+    };
+    let conditions = phrase.resolve(&overview, find_device, |error| error)?;
 
     let limit = Limit { conditions };
     assert_eq!(Limit::parse(&limit.to_string()).as_ref(), Ok(&limit));
@@ -58,6 +61,16 @@ fn accepts_phrases_with_one_meaning() {
         ("and on and is off", "and on while is off"),
         ("salt and pepper is on and door on", "salt and pepper on while door on"),
         ("what is on", "what is on"),
+        ("if door is open", "door on"),
+        ("Only when temp < 20 and if door open", "temp below 20 while door on"),
+        ("temp < 20 until > 21", "temp below 20 until 21"),
+        ("temp > 30 until <= 28 for 1m", "temp above 30 until 28 for 1m"),
+        ("house/temp is below 20 until temp is above 21°C", "temp below 20 until 21"),
+        ("temp above 30 until it falls to 28", "temp above 30 until 28"),
+        ("20 > temp", "temp below 20"),
+        ("18 < temp < 22", "temp above 18 while temp below 22"),
+        ("22>temp>-5 and door open", "temp below 22 while temp above -5 while door on"),
+        ("18 < temp < 22 for 5m", "temp above 18 for 5m while temp below 22 for 5m"),
         ("what is is on", "what is on"),
     ] {
         assert_eq!(read(text).as_deref(), Ok(expected), "{text}");
@@ -68,6 +81,12 @@ fn accepts_phrases_with_one_meaning() {
 fn names_the_cause_of_an_invalid_phrase() {
     assert_explained(&[
         ("temp <= 20", "write 'temp below 20'"),
+        ("18 <= temp <= 22", "write 'temp above 18 and temp below 22'"),
+        ("temp < 20 until < 21", "`until` takes"),
+        ("temp < 20 until roof > 21", "`until` takes"),
+        ("until > 21", "`until` takes"),
+        ("18 < temp > 22", "not a condition"),
+        ("18 < temp < 22 within 5m", "not a condition"),
         ("door on and temp>=1 for 5m", "write 'temp above 1 for 5m'"),
         ("temp = 20", "'temp above 20' or 'temp below 20'"),
         ("door open or temp below 20", "its own rule"),

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use solder_device_logic::Report;
 use solder_device_logic::controller::{Changes, MissedRule};
+use solder_device_logic::{Report, UNKNOWN};
 
 use super::changes::{EntryLimits, REPETITION_WINDOW_S};
 use super::observer::{DeviceObserver, Phase};
@@ -151,6 +151,11 @@ impl HistoryBuffer {
 
     pub(super) fn running_sample(&self, device: &str) -> Option<Sample> {
         self.sensors.get(device).copied()
+    }
+
+    /// The state in the device's last entry.
+    pub(super) fn current_state(&self, device: &str) -> &str {
+        self.observers.get(device).map_or(UNKNOWN, DeviceObserver::state)
     }
 
     /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the

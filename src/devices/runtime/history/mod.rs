@@ -17,6 +17,7 @@ mod buffer;
 mod changes;
 mod files;
 mod observer;
+mod on_time;
 mod reasons;
 
 use std::cell::{Cell, RefCell};
@@ -43,6 +44,8 @@ pub use self::changes::StateChange;
 use self::changes::{EntryLimits, REPETITION_WINDOW_S};
 use self::files::ClockHeader;
 use self::observer::Phase;
+pub use self::on_time::OnTime;
+use self::on_time::Period;
 use super::agent::DeviceAgent;
 use super::clock::unix_time_of_zero;
 use super::handle::AgentHandle;
@@ -65,6 +68,9 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The entries that a query returns: more than a day of a thermostat with a cycle of ten minutes.
 const RETURNED_MAX: EntryLimits =
     EntryLimits { changes: 600, holds: 200, window: REPETITION_WINDOW_S };
+
+/// The files always cover this period.
+const KEPT_S: i64 = 7 * 24 * 60 * 60;
 
 /// The history of one device, oldest entry first. Times are in Unix seconds.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -314,6 +320,40 @@ impl HistoryRecorder {
     /// Returns the history of one of this board's devices. Sensor values are limited to the last
     /// `max_age_s` seconds.
     pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
+        let mut history = self.read(device).await;
+        if let Some(now_s) = self.unix_now_s() {
+            history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
+        }
+
+        changes::remove_duplicates(&mut history.changes);
+        RETURNED_MAX.apply(&mut history.changes);
+        history
+    }
+
+    /// Returns the history since a Unix time, and how long the device was on. That is `None` if the
+    /// clock is not set.
+    pub async fn query_since(&self, device: &str, since_s: i64) -> (DeviceHistory, Option<OnTime>) {
+        let mut history = self.read(device).await;
+        let on_time = self.unix_now_s().map(|now_s| {
+            let buffer = self.0.buffer.borrow();
+            let current_state = buffer.current_state(device);
+            let period = Period { since_s, now_s, kept_since_s: now_s - KEPT_S, current_state };
+            OnTime::of(&history.changes, &period)
+        });
+
+        changes::remove_duplicates(&mut history.changes);
+        history.samples.retain(|(at_s, _)| *at_s >= since_s);
+        history.changes.retain(|(at_s, _)| *at_s >= since_s);
+        RETURNED_MAX.apply(&mut history.changes);
+        (history, on_time)
+    }
+
+    fn unix_now_s(&self) -> Option<i64> {
+        unix_time_of_zero(self.now()).map(|started_at| (started_at + self.now()).as_secs() as i64)
+    }
+
+    /// Returns all saved and buffered entries of a device.
+    async fn read(&self, device: &str) -> DeviceHistory {
         let name = device.to_owned();
         let read = move |history: &mut HistoryFiles| {
             history.follow_clock();
@@ -323,14 +363,10 @@ impl HistoryRecorder {
 
         if let Some(started_at) = unix_time_of_zero(self.now()) {
             self.0.buffer.borrow().copy_into(device, started_at, &mut history);
-            let now_s = (started_at + self.now()).as_secs() as i64;
-            history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
         }
 
         // The entries about an outage are older than the start of this process.
         history.changes.sort_by_key(|(at_s, _)| *at_s);
-        changes::remove_duplicates(&mut history.changes);
-        RETURNED_MAX.apply(&mut history.changes);
         history
     }
 }

@@ -51,6 +51,10 @@ impl DeviceObserver {
         DeviceObserver { is_starting, ..DeviceObserver::default() }
     }
 
+    pub(super) fn state(&self) -> &str {
+        &self.state
+    }
+
     /// Takes the device's current report, and returns the new entries.
     pub(super) fn observe(
         &mut self,

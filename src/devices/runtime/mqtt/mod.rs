@@ -148,7 +148,7 @@ pub async fn publish(
             SessionError::Cluster(_) => {
                 "Solder keeps retrying. Check this board's other conditions"
             }
-            _ => "check that the broker is running and that this board's `mqtt` setting is correct",
+            _ => MQTT_NOT_RUNNING.fix(),
         };
         let condition = MQTT_NOT_RUNNING.with(details, fix);
         if retries.may_log(&error) {

@@ -248,8 +248,7 @@ impl Persistence {
         };
 
         let details = format!("the service {id} in {FILE} is invalid, and was skipped: {error}");
-        let fix = "add it again with `solder service add`, or remove it with `solder service rm`";
-        self.cluster.report(SERVICES_FILE_DAMAGED.with(details, fix));
+        self.cluster.report(SERVICES_FILE_DAMAGED.report(details));
     }
 
     /// Sends the response once all changes so far are on disk.
@@ -343,7 +342,7 @@ impl Persistence {
 fn report_unread(cluster: &Cluster, error: &ServicesFileError) {
     let details = format!("{error}. Services that were added at runtime may be missing");
     let fix = match error {
-        ServicesFileError::Damaged { .. } => "add them again with `solder service add`",
+        ServicesFileError::Damaged { .. } => SERVICES_MISSING.fix(),
         ServicesFileError::NewerFormat { .. } => "upgrade Solder, or remove the file",
         _ => "make the file readable, and restart Solder",
     };

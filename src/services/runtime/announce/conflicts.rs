@@ -77,8 +77,7 @@ impl<'a> NameConflicts<'a> {
             taken.push(format!("and {omitted} more"));
         }
         let details = format!("a service's name leads to another machine: {}", taken.join(", "));
-        let fix = "rename the service or the other machine";
-        self.cluster.report(LOCAL_NAME_TAKEN.with(details, fix));
+        self.cluster.report(LOCAL_NAME_TAKEN.report(details));
     }
 
     pub(super) fn is_free(&self, label: &str) -> bool {

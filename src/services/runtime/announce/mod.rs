@@ -127,7 +127,7 @@ fn report_limit(cluster: &Cluster, is_limited: bool) {
         "multicast DNS omits some services, because a board announces at most {LISTED_MAX} \
          instances to browsers, and {NAMES_MAX} .local names"
     );
-    cluster.warn(LOCAL_NAMES_LIMITED.with(details, "use NAME.solder.internal to find them"));
+    cluster.warn(LOCAL_NAMES_LIMITED.report(details));
 }
 
 fn with_singletons<'a>(

@@ -192,8 +192,7 @@ impl Cache {
              them up by name",
             self.budget.get()
         );
-        let fix = "remove services or keys under services/, or raise that limit and restart Solder";
-        self.cluster.warn(CATALOG_TOO_LARGE.with(details, fix));
+        self.cluster.warn(CATALOG_TOO_LARGE.report(details));
 
         // `follow` keeps trying, so that the condition ends even if no client asks again.
         self.wanted.notify();

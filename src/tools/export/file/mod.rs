@@ -35,7 +35,10 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use solder_base::types::Bytes;
 
-pub(super) use self::read::{Entry, ParsedFile, SizeLimit, parse};
+pub(super) use self::pasted::clean as without_comments;
+pub(super) use self::read::{
+    Entry, LineIndex, ParseError, ParsedFile, SizeLimit, clean, decode, parse,
+};
 
 /// The format that is written. Raise it for any change that older versions would misread.
 const FORMAT: u32 = 1;

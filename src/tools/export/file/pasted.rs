@@ -8,7 +8,7 @@ const LINE_MARKERS: [&str; 4] = ["```", "~~~", "#", "//"];
 const QUOTES: [&str; 4] = ["\"\"\"", "'''", "\"", "'"];
 
 /// Replaces fences, comments and special spaces with plain spaces.
-pub(super) fn clean(text: &str) -> String {
+pub(crate) fn clean(text: &str) -> String {
     let mut cleaned = String::with_capacity(text.len());
     let mut rest = text;
 

@@ -17,7 +17,7 @@ use super::{FORMAT, TextOrBase64, decode_base64, pasted};
 #[derive(Clone, Copy)]
 pub(crate) struct SizeLimit {
     pub(crate) bytes: u64,
-    keys: usize,
+    pub(crate) keys: usize,
 }
 
 impl SizeLimit {
@@ -57,7 +57,10 @@ pub(crate) enum ParseError {
     Snapshot,
     #[error("the file is {0}")]
     Packed(FileKind),
-    #[error("the file has no field `format`, so it is truncated or not from `solder export`")]
+    #[error(
+        "the file is truncated, or not from `solder export`. To import a .env file, JSON, TOML or \
+         Consul's export, say where its keys go, for example with --prefix app/"
+    )]
     NoFormat,
     #[error("the file has format {0}, but this version reads only format {FORMAT}. Upgrade Solder")]
     UnknownFormat(u32),
@@ -97,7 +100,41 @@ struct Fields<Name> {
 /// The entries of a table. Unlike a map, it keeps duplicates, which JSON's parser accepts.
 struct Table<Name>(Vec<(Name, TextOrBase64)>);
 
+/// Finds the line of a position in a text.
+pub(crate) struct LineIndex {
+    line_ends: Vec<usize>,
+}
+
+impl LineIndex {
+    pub(crate) fn new(text: &str) -> LineIndex {
+        LineIndex { line_ends: memchr::memchr_iter(b'\n', text.as_bytes()).collect() }
+    }
+
+    pub(crate) fn line_at(&self, offset: usize) -> usize {
+        self.line_ends.partition_point(|end| *end < offset) + 1
+    }
+}
+
 pub(crate) fn parse(bytes: Vec<u8>, limit: SizeLimit) -> Result<ParsedFile, ParseError> {
+    let text = clean(&decode(bytes, limit)?, limit)?;
+    let parsed = match text.trim_start().chars().next() {
+        None => Err(ParseError::Empty),
+        Some('{') => parse_json(&text),
+        Some(_) => parse_toml(&text),
+    };
+
+    // A syntax error would not help with a file of another kind.
+    let has_header = text.contains("format") && text.contains("prefix");
+    match parsed {
+        Err(ParseError::Toml { .. } | ParseError::Json(_)) if !has_header => {
+            Err(ParseError::NoFormat)
+        }
+        parsed => parsed,
+    }
+}
+
+/// Returns the text of a file, or explains what the file is instead.
+pub(crate) fn decode(bytes: Vec<u8>, limit: SizeLimit) -> Result<String, ParseError> {
     match FileKind::of(&bytes) {
         Some(FileKind::Backup | FileKind::Etcd) => return Err(ParseError::Snapshot),
         Some(
@@ -109,17 +146,16 @@ pub(crate) fn parse(bytes: Vec<u8>, limit: SizeLimit) -> Result<ParsedFile, Pars
     if bytes.len() as u64 > limit.bytes {
         return Err(ParseError::TooLarge);
     }
-    let text = pasted::clean(&decode_text(&bytes)?);
-    drop(bytes);
+    Ok(decode_text(&bytes)?)
+}
+
+/// Prepares TOML or JSON for its parser.
+pub(crate) fn clean(text: &str, limit: SizeLimit) -> Result<String, ParseError> {
+    let text = pasted::clean(text);
     if pasted::count_assignments(&text).saturating_sub(FIELDS_MAX) > limit.keys {
         return Err(ParseError::TooLarge);
     }
-
-    match text.trim_start().chars().next() {
-        None => Err(ParseError::Empty),
-        Some('{') => parse_json(&text),
-        Some(_) => parse_toml(&text),
-    }
+    Ok(text)
 }
 
 fn parse_json(text: &str) -> Result<ParsedFile, ParseError> {
@@ -128,8 +164,8 @@ fn parse_json(text: &str) -> Result<ParsedFile, ParseError> {
 }
 
 fn parse_toml(text: &str) -> Result<ParsedFile, ParseError> {
-    let line_ends: Vec<usize> = memchr::memchr_iter(b'\n', text.as_bytes()).collect();
-    let line_at = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
+    let lines = LineIndex::new(text);
+    let line_at = |offset| lines.line_at(offset);
     let syntax_error = |error: toml::de::Error| ParseError::Toml {
         line: line_at(error.span().map_or(0, |span| span.start)),
         message: error.message().to_owned(),

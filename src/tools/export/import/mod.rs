@@ -1,4 +1,4 @@
-//! `solder import`: makes the cluster's keys match an export file.
+//! `solder import`: makes the cluster's keys match a file.
 //!
 //! 1. `plan` validates the entries, and compares them with the stored keys.
 //! 2. `automations` checks the changed rules, limits and labels against the cluster's devices.
@@ -16,28 +16,35 @@ mod spelling;
 mod transactions;
 mod values;
 
+use std::ffi::OsString;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use solder_cli::Session;
+use solder_base::types::Bytes;
+use solder_cli::{Session, os_bytes};
 use solder_client::client::Client;
 use solder_device_logic::Normalizer;
-use solder_process::{CliError, CliResult, ErrorCode, go};
+use solder_process::{CliError, CliResult, ErrorCode, go, store};
 
 use self::plan::{Change, ERRORS_MAX, Plan, Problem};
 use self::report::ImportReport;
 use super::file::{self, ParsedFile, SizeLimit};
-use super::{count, source};
+use super::{count, plain, source};
 
 /// More problems than this usually have a common cause.
 const LISTED_PROBLEMS_MAX: usize = 20;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// A TOML or JSON file from 'solder export', or - for standard input.
+    /// A file or a directory, or - for standard input.
     file: PathBuf,
+    /// Store the settings of another program under this prefix, such as app/. A file from 'solder
+    /// export' needs no prefix.
+    #[arg(long)]
+    prefix: Option<OsString>,
     /// List and check the changes without making them.
     #[arg(long)]
     dry_run: bool,
@@ -45,7 +52,7 @@ pub(crate) struct ImportArgs {
     /// only the part of a long value where it starts to differ. JSON output has whole values.
     #[arg(long, requires = "dry_run")]
     show_values: bool,
-    /// Also delete the keys under the file's prefix that the file lacks, except for the kinds of
+    /// Also delete the keys under the prefix that the file lacks, except for the kinds of
     /// keys that 'solder export' leaves out.
     #[arg(long)]
     prune: bool,
@@ -62,7 +69,7 @@ pub(crate) struct ImportArgs {
 }
 
 pub(crate) async fn run(args: ImportArgs, session: &Session) -> CliResult {
-    let file = read_file(&args.file, args.allow_large_file)?;
+    let file = read_source(&args)?;
     let client = source::bulk_client(session);
     let plan = prepare(&file, &args, &client).await.map_err(CliError::of_read)?;
     let printer = session.printer();
@@ -94,9 +101,46 @@ pub(crate) async fn run(args: ImportArgs, session: &Session) -> CliResult {
     }
 }
 
-fn read_file(path: &Path, allows_large: bool) -> CliResult<ParsedFile> {
-    let limit = if allows_large { SizeLimit::NONE } else { SizeLimit::DEFAULT };
+fn read_source(args: &ImportArgs) -> CliResult<ParsedFile> {
+    let path = &args.file;
+    let limit = if args.allow_large_file { SizeLimit::NONE } else { SizeLimit::DEFAULT };
+    let is_directory = !is_stdin(path) && path.is_dir();
+    let invalid = |error: &dyn Display| {
+        CliError::invalid_input(format!("{}: {error}. Nothing was changed", file_name(path)))
+    };
 
+    let Some(prefix) = &args.prefix else {
+        if is_directory {
+            return Err(invalid(&"a directory needs a prefix for its keys, such as --prefix app/"));
+        }
+        return file::parse(read_file(path, limit)?, limit).map_err(|error| invalid(&error));
+    };
+
+    // The prefix is a folder, so that pruning `app` spares `apple/`.
+    let prefix = Bytes::from(store::directory(&os_bytes(prefix)));
+    if prefix.contains(&b'*') {
+        return Err(CliError::usage("a prefix has no wildcard: write for example --prefix app/"));
+    }
+    if args.prune && prefix.is_empty() {
+        return Err(CliError::usage(
+            "--prune with an empty prefix would delete all other keys. Name a prefix, such as \
+             --prefix app/",
+        ));
+    }
+
+    let keys = if is_directory {
+        plain::read_directory(path, &prefix, limit)
+    } else {
+        plain::parse(path, read_file(path, limit)?, &prefix, limit)
+    };
+    let (file, notes) = keys.and_then(plain::Keys::finish).map_err(|error| invalid(&error))?;
+    for note in notes {
+        errln!("Note: {note}.");
+    }
+    Ok(file)
+}
+
+fn read_file(path: &Path, limit: SizeLimit) -> CliResult<Vec<u8>> {
     // One more byte lets the parser see that the file is too large.
     let bytes_max = limit.bytes.saturating_add(1);
     let mut bytes = Vec::new();
@@ -106,10 +150,7 @@ fn read_file(path: &Path, allows_large: bool) -> CliResult<ParsedFile> {
         let read = File::open(path).and_then(|file| file.take(bytes_max).read_to_end(&mut bytes));
         read.map_err(|error| CliError::file(path, &error))?;
     }
-
-    file::parse(bytes, limit).map_err(|error| {
-        CliError::invalid_input(format!("{}: {error}. Nothing was changed", file_name(path)))
-    })
+    Ok(bytes)
 }
 
 /// Validates the file, and returns its changes in the order in which to apply them.

@@ -29,6 +29,7 @@ const KEY_STEPS: &[Step] = &[
     Client("get k --count-only"),
     Client("get k --print-value-only"),
     Client("ls"),
+    Client("history k"),
     Client("txn transaction"),
     Streaming("watch k --rev 1"),
     Streaming("watch k --now"),

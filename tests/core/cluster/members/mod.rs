@@ -24,6 +24,7 @@ mod quota_recovery;
 mod request_metrics;
 mod require_leader;
 mod rolled_back_storage;
+mod rolling_restart;
 mod serializable_txns;
 mod service_costs;
 mod slow_links;

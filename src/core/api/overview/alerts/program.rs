@@ -61,8 +61,7 @@ impl AlertProgram {
         };
 
         if let Some(error) = &error {
-            let fix = "install the program, or correct `on-alert` in the board's config file";
-            let condition = ALERT_FAILED.with(format!("cannot send alerts: {error}"), fix);
+            let condition = ALERT_FAILED.report(format!("cannot send alerts: {error}"));
             if !self.has_file_error {
                 log::warn!("{condition}");
             }

@@ -1,14 +1,36 @@
 //! `status`: shows the health of boards, devices and services. The server decides what is wrong,
 //! and this file only prints it.
 
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use solder_api::status::{BoardState, BoardStatus, ClusterStatus, ReceivedStatus};
+use solder_base::input::format_elapsed;
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::Condition;
 
 use crate::support::systemd::server_down;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Report, Session, Status};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Program, Report, Session, Status, values,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A board keeps its last report after one request has timed out, so one status is not enough.
+const SAFE_POLLS: u32 = 2;
+
+#[derive(Args)]
+pub(crate) struct StatusArgs {
+    /// Wait until it is safe to stop the next board: all boards are online and up to date, and a
+    /// cluster of three or more has a voter to spare. The exit status is then 0, even if there are
+    /// other problems. It is 1 if TIME passes first [default: 10m].
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m")]
+    #[arg(value_parser = values::nonzero_duration)]
+    wait: Option<Duration>,
+}
 
 /// The result of `status`. Its JSON form is the whole response of `/page/overview`.
 #[derive(Serialize)]
@@ -111,21 +133,28 @@ pub fn status_totals(count: usize, noun: &str, states: &[(usize, &str)]) -> Opti
     Some(format!("{count} {noun}{plural}: {states}"))
 }
 
-pub(crate) async fn run(session: &Session) -> CliResult {
-    let text = fetch_overview(session).await?;
-
-    let invalid =
-        |error| CliError::other(format_args!("the server's response is invalid: {error}"));
-    let received = ReceivedStatus::parse(&text).map_err(invalid)?;
-    let mut totals = Vec::new();
-    for extension in Program::running().commands {
-        totals.extend(extension.status_lines(&received).map_err(invalid)?);
+pub(crate) async fn run(args: StatusArgs, session: &Session) -> CliResult {
+    if let Some(timeout) = args.wait {
+        let received = wait_until_safe(timeout, session).await?;
+        let survives = received.status.survives_any_stop();
+        print(received, session)?;
+        if survives {
+            errln!("It is safe to stop the next board.");
+        } else {
+            errln!("All boards are up to date. Writes stop while the voter is down.");
+        }
+        return Ok(());
     }
-    let ReceivedStatus { status, json } = received;
 
-    let needs_attention = status.conditions.iter().any(Condition::needs_attention);
-    let web_ui_hint = (!Program::running().is_core_only()).then(|| web_ui_hint(session));
-    session.printer().print(&StatusReport { json, status, totals, web_ui_hint })?;
+    let received = match fetch(session).await {
+        Ok(received) => received,
+        Err(error) => {
+            print_server_down(&error, session)?;
+            return Err(error);
+        }
+    };
+    let needs_attention = received.status.conditions.iter().any(Condition::needs_attention);
+    print(received, session)?;
 
     if needs_attention {
         return Err(CliError::silent(Status::Error).with_code(ErrorCode::Unhealthy));
@@ -133,28 +162,84 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     Ok(())
 }
 
-/// If the server is down, the JSON format still prints a result, with that condition.
-async fn fetch_overview(session: &Session) -> CliResult<String> {
-    let timeout = session.client.options().command_timeout;
-    // `request_text_with_failover` tries the next endpoint after an error such as a missing leader.
-    let error =
-        match session.client.request_text_with_failover("GET", "/page/overview", timeout).await {
-            Ok(text) => return Ok(text),
-            Err(error) => error,
+async fn wait_until_safe(timeout: Duration, session: &Session) -> CliResult<ReceivedStatus> {
+    let started = Instant::now();
+    let mut safe_polls = 0;
+    let mut reported = String::new();
+
+    loop {
+        let obstacle = match fetch(session).await {
+            Ok(received) => match received.status.obstacle_to_stopping() {
+                None if safe_polls + 1 == SAFE_POLLS => return Ok(received),
+                obstacle => obstacle,
+            },
+            Err(error) if may_be_restarting(&error) => Some("the server does not respond".into()),
+            Err(error) => return Err(error),
         };
 
-    if error.kind() == ErrorKind::HttpStatus(404) {
-        return Err(CliError::other(
+        safe_polls = if obstacle.is_some() { 0 } else { safe_polls + 1 };
+        if let Some(obstacle) = obstacle {
+            if started.elapsed() >= timeout {
+                let waited = format_elapsed(timeout);
+                let message = format!(
+                    "after {waited}, it is still not safe to stop a board: {obstacle}. Run `solder \
+                     status` for the fix"
+                );
+                return Err(CliError::other(message).with_code(ErrorCode::Timeout));
+            }
+            if obstacle != reported {
+                errln!("Waiting: {obstacle}");
+                reported = obstacle;
+            }
+        }
+        Timer::after(POLL_INTERVAL).await;
+    }
+}
+
+fn may_be_restarting(error: &CliError) -> bool {
+    use ErrorCode::{ConnectionLost, NoQuorum, OutcomeUnknown, Timeout, Unavailable, Unreachable};
+
+    matches!(
+        error.code(),
+        Unreachable | ConnectionLost | Timeout | OutcomeUnknown | NoQuorum | Unavailable
+    )
+}
+
+fn invalid(error: serde_json::Error) -> CliError {
+    CliError::other(format_args!("the server's response is invalid: {error}"))
+}
+
+fn print(received: ReceivedStatus, session: &Session) -> CliResult {
+    let mut totals = Vec::new();
+    for extension in Program::running().commands {
+        totals.extend(extension.status_lines(&received).map_err(invalid)?);
+    }
+    let ReceivedStatus { status, json } = received;
+
+    let web_ui_hint = (!Program::running().is_core_only()).then(|| web_ui_hint(session));
+    session.printer().print(&StatusReport { json, status, totals, web_ui_hint })
+}
+
+async fn fetch(session: &Session) -> CliResult<ReceivedStatus> {
+    let timeout = session.client.options().command_timeout;
+    // `request_text_with_failover` tries the next endpoint after an error such as a missing leader.
+    match session.client.request_text_with_failover("GET", "/page/overview", timeout).await {
+        Ok(text) => ReceivedStatus::parse(&text).map_err(invalid),
+        Err(error) if error.kind() == ErrorKind::HttpStatus(404) => Err(CliError::other(
             "this server is too old for this command. Use `solder endpoint health` and `solder \
              member list`",
-        ));
+        )),
+        Err(error) => Err(CliError::web_ui_request(&error)),
     }
-    if let ClientError::Unreachable(tried) = &error {
-        let condition = server_down(tried.iter().map(|(endpoint, _)| endpoint.as_str()));
-        let report = ServerDownReport { is_healthy: false, boards: [], conditions: [condition] };
-        session.printer().print(&report)?;
-    }
-    Err(CliError::web_ui_request(&error))
+}
+
+/// If the server is down, the JSON format still prints a result, with that condition.
+fn print_server_down(error: &CliError, session: &Session) -> CliResult {
+    let Some(ClientError::Unreachable(tried)) = error.cause() else { return Ok(()) };
+
+    let condition = server_down(tried.iter().map(|(endpoint, _)| endpoint.as_str()));
+    let report = ServerDownReport { is_healthy: false, boards: [], conditions: [condition] };
+    session.printer().print(&report)
 }
 
 /// Returns the line that tells the user how to open the web UI.

@@ -56,6 +56,9 @@ pub(crate) async fn run(args: DelArgs, session: &Session) -> CliResult {
     if condition.compares(&request.key).is_empty() {
         confirm_delete_all(&request, session).await?;
         let response = session.client.delete_range(&request).await?;
+        if response.deleted == 0 {
+            session.hint_if_wildcard(&request.key);
+        }
         return session.print(&Response::Delete(&response));
     }
 

@@ -65,7 +65,11 @@ pub(crate) async fn run(args: GetArgs, session: &Session) -> CliResult {
     let format = session.style.format;
     let count_only = args.count_only;
     let value_only = args.print_value_only;
-    let response = session.client.range(&args.request()?).await?;
+    let request = args.request()?;
+    let response = session.client.range(&request).await?;
+    if response.count == 0 {
+        session.hint_if_wildcard(&request.key);
+    }
 
     // JSON has both the count and the values, but etcdctl rejects it for these flags.
     if format == Format::Json && !session.as_etcdctl {

@@ -37,6 +37,9 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
         let page = session.client.range(&request).await?;
         if revision == 0 {
             revision = store::revision_of(&page.header);
+            if page.kvs.is_empty() {
+                session.hint_if_wildcard(&directory);
+            }
         }
 
         let mut next: Option<Bytes> = None;

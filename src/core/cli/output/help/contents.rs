@@ -35,7 +35,7 @@ const ALL_COMMANDS: &[NamedList] = &[
 
 /// Leads from a problem to its command, in the help of each command that a user may try first.
 pub(crate) const AFTER_A_LOSS: &str = "If you have lost:
-  a key         solder get KEY --rev REVISION         (shows a recent value)
+  a key         solder history KEY                    (shows recent values)
   an older key  sudo solder export KEY --backup FILE  (shows the saved value)
   one SD card   sudo solder join --from-backup FILE   (on the new card)
   the quorum    sudo solder recover                   (on a surviving board)

@@ -6,7 +6,7 @@ use solder_device_logic::DeviceName;
 use solder_process::CliResult;
 
 use super::device_report::DeviceReport;
-use super::parse_name;
+use super::{note_if_it_stays_off, parse_name};
 use crate::definitions::device_flags::{DeviceFlags, format_flags};
 use crate::definitions::error::DefineError;
 use crate::definitions::files::{DeviceFile, ServiceFiles};
@@ -68,6 +68,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
         files.commit(&file)?;
         print_dropped_settings(&old_table, &flags);
         print_new_warnings(old.as_ref(), &new);
+        note_if_it_stays_off(&file.name, old_device, devices.devices.get(&file.name));
     }
 
     let report = DeviceReport::collect(files, &file, &server).await;

@@ -11,7 +11,7 @@ use solder_process::CliResult;
 use toml::{Table, Value};
 
 use super::device_report::DeviceReport;
-use super::parse_name;
+use super::{note_if_it_stays_off, parse_name};
 use crate::definitions::device_flags::{DeviceFlags, find_key, format_flags, value_text};
 use crate::definitions::error::DefineError;
 use crate::definitions::files::{DeviceFile, ServiceFiles};
@@ -222,6 +222,7 @@ impl DeviceEdit {
             errln!("Warning: this change {inversion}.");
         }
         print_new_warnings(self.old.as_ref(), new);
+        note_if_it_stays_off(&self.file.name, self.old_device(), Some(device));
         Ok(())
     }
 

@@ -9,8 +9,10 @@ pub(super) mod remove;
 pub(super) mod rename;
 
 use solder_base::input;
-use solder_device_runtime::validate_name;
+use solder_device_runtime::{DeviceConfig, validate_name};
 use solder_process::{CliError, CliResult};
+
+use crate::suggestions::quote;
 
 /// Splits `NAME` or `BOARD/NAME`.
 fn parse_name(text: &str) -> CliResult<(Option<&str>, String)> {
@@ -19,4 +21,23 @@ fn parse_name(text: &str) -> CliResult<(Option<&str>, String)> {
         None => (None, text),
     };
     Ok((board, validate_name(name).map_err(CliError::usage)?))
+}
+
+/// Points out a side effect of a new `longest-on` or `interlock`, which a thermostat's owner would
+/// otherwise discover in a cold house.
+fn note_if_it_stays_off(name: &str, old: Option<&DeviceConfig>, new: Option<&DeviceConfig>) {
+    let stays_off = |device: &&DeviceConfig| {
+        let rules = &device.rules;
+        let is_guarded = rules.longest_on.is_some() || rules.interlock.is_some();
+        // With `restore = "initial"`, the user has asked for this.
+        is_guarded && rules.is_restored && rules.pulse.is_none() && !rules.catches_up()
+    };
+    let (None, Some(device)) = (old.filter(stays_off), new.filter(stays_off)) else { return };
+
+    errln!(
+        "Note: with `{}`, a rule does not switch {name} on again after a restart or a failed \
+         sensor. To allow that, run `sudo solder gpio edit {} --restore rules`.",
+        device.rules.setting_against_catching_up(),
+        quote(name)
+    );
 }

@@ -74,7 +74,9 @@ impl Cause {
             Cause::Command(_, None) => "command on the board itself".to_owned(),
             Cause::LongestOn => "it was on for the longest time that its board allows".to_owned(),
             Cause::Rest => "it is resting".to_owned(),
-            Cause::NoCatchUp => "its safety settings do not let it resume automatically".to_owned(),
+            Cause::NoCatchUp => {
+                "its `longest-on`, `interlock` or `restore` keeps it off".to_owned()
+            }
             Cause::Failsafe => Delay::Failsafe.to_string(),
             Cause::RestartLoop => Delay::RestartLoop.to_string(),
             other => other.name(),

@@ -34,8 +34,8 @@ pub(crate) enum Note {
     NoLocation,
     #[display("no window opens within a year, because each would end before it starts")]
     NeverOpens,
-    #[display("the output's safety settings keep it off until a command or the next change")]
-    NoCatchUp,
+    #[display("its setting `{setting}` keeps it off after an interruption")]
+    NoCatchUp { setting: &'static str },
     #[display("overridden by {}", _0.name())]
     Overridden(Cause),
 }

@@ -129,7 +129,7 @@ impl Output {
 
         let reason = match cause {
             Cause::LongestOn | Cause::Interlock(_) => cause.description(),
-            _ => Cause::NoCatchUp.description(),
+            _ => self.no_catch_up_note().to_string(),
         };
         let until = match cause {
             Cause::Interlock(_) if self.settings.catches_up() => "the interlock is free",
@@ -323,9 +323,15 @@ impl Output {
 
     fn explain_difference(&self) -> Note {
         match self.cause() {
-            Cause::NoCatchUp | Cause::Deadline if self.safety.block().is_some() => Note::NoCatchUp,
+            Cause::NoCatchUp | Cause::Deadline if self.safety.block().is_some() => {
+                self.no_catch_up_note()
+            }
             cause => Note::Overridden(cause.clone()),
         }
+    }
+
+    fn no_catch_up_note(&self) -> Note {
+        Note::NoCatchUp { setting: self.settings.setting_against_catching_up() }
     }
 
     /// The level that an output does not have yet, and why.

@@ -84,6 +84,7 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
 
     let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
     let request = args.basic.request(&defaults, separator)?;
+    session.hint_if_wildcard(&request.key);
 
     // A failed command ends the watch, unless `--now` or `--retry` is given without `--once`. Then
     // the command is retried, or skipped with `--no-retry`.

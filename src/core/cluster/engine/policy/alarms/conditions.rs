@@ -89,10 +89,7 @@ fn quota_alarm_condition(view: &View, member: NodeId, quota_bytes: u64) -> Condi
 
 fn no_majority_condition(view: &View) -> Condition {
     let alarm = describe_alarm(view, WHOLE_CLUSTER, AlarmKind::Corrupt);
-    let fix = "compare the members with `solder endpoint hashkv --cluster`, and decide whose \
-               data to keep. Remove the other members, and join them again with empty data \
-               directories. Then run `solder alarm disarm`";
-    ALARM_CORRUPT.with(format!("{alarm}. Writes are rejected"), fix)
+    ALARM_CORRUPT.report(format!("{alarm}. Writes are rejected"))
 }
 
 fn corrupt_member_condition(view: &View, member: NodeId) -> Condition {

@@ -29,13 +29,10 @@ fn shared_url_conditions(view: &View) -> Vec<Condition> {
         }
     }
 
-    let fix = "give each member an address that the other members can reach. Run \
-               `solder member update NAME --peer-urls=URL`, or set \
-               --initial-advertise-peer-urls at the first start";
     let mut problems = Vec::new();
     for (url, names) in names_by_url {
         let details = format!("{} have the same peer URL, {url}", names.join(", "));
-        problems.push(conditions::DUPLICATE_PEER_URL.with(details, fix));
+        problems.push(conditions::DUPLICATE_PEER_URL.report(details));
     }
     problems
 }
@@ -59,9 +56,7 @@ fn broken_links_condition(view: &View, links: &LinkReports) -> Option<Condition>
 
     let details =
         format!("{}. Boards must reach each other to be voters together", broken.join(", "));
-    let fix = "let these boards connect (guest Wi-Fi and NAT often prevent it), or lower the \
-               number of voters with `solder cluster set --voters N`";
-    Some(conditions::PEERS_DISCONNECTED.with(details, fix))
+    Some(conditions::PEERS_DISCONNECTED.report(details))
 }
 
 /// Notes about a member's connections, such as

@@ -1,0 +1,138 @@
+//! Flattens JSON and TOML. Each level of nesting becomes a part of the key.
+//!
+//! A list is one value, exactly as it was typed. But if it holds a table, its items are numbered
+//! from 0, as in `servers/0/host`.
+
+use serde::de::IgnoredAny;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::{Keys, PlainError, consul};
+use crate::export::file::LineIndex;
+
+/// Names and values, each with the text of one JSON value.
+type Members<'a> = Vec<(String, &'a str)>;
+
+struct Flattener<'a> {
+    text: &'a str,
+    lines: LineIndex,
+    keys: &'a mut Keys,
+}
+
+pub(super) fn parse_json(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
+    serde_json::from_str::<IgnoredAny>(text)?;
+
+    let root = text.trim();
+    match root.chars().next() {
+        Some('{') => Flattener::new(text, keys).add_json_members("", split_json(root)?),
+        Some('[') => consul::parse(root, keys),
+        _ => Err(PlainError::NotAnObject),
+    }
+}
+
+pub(super) fn parse_toml(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
+    let mut flattener = Flattener::new(text, keys);
+    let root = DeTable::parse(text).map_err(|error| PlainError::Toml {
+        line: flattener.lines.line_at(error.span().map_or(0, |span| span.start)),
+        message: error.message().to_owned(),
+    })?;
+
+    for (name, value) in root.get_ref() {
+        flattener.add_toml(name.get_ref(), value)?;
+    }
+    Ok(())
+}
+
+impl<'a> Flattener<'a> {
+    fn new(text: &'a str, keys: &'a mut Keys) -> Flattener<'a> {
+        Flattener { text, lines: LineIndex::new(text), keys }
+    }
+
+    fn add_toml(&mut self, name: &str, value: &Spanned<DeValue<'_>>) -> Result<(), PlainError> {
+        self.keys.check_name(name.as_bytes())?;
+        let offset = value.span().start;
+
+        match value.get_ref() {
+            DeValue::Table(table) if table.is_empty() => {
+                self.keys.skip(name.as_bytes(), "is empty")
+            }
+            DeValue::Table(table) => {
+                for (child, value) in table {
+                    self.add_toml(&format!("{name}/{}", child.get_ref()), value)?;
+                }
+            }
+            DeValue::Array(items) if items.iter().any(|item| item.get_ref().is_table()) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.add_toml(&format!("{name}/{index}"), item)?;
+                }
+            }
+            DeValue::String(text) => self.add(name, text, offset)?,
+            _ => self.add(name, &self.text[value.span()], offset)?,
+        }
+        Ok(())
+    }
+
+    fn add_json_members(&mut self, parent: &str, members: Members<'_>) -> Result<(), PlainError> {
+        for (name, value) in members {
+            self.add_json(&format!("{parent}{name}"), value)?;
+        }
+        Ok(())
+    }
+
+    /// `value` is a part of `self.text`.
+    fn add_json(&mut self, name: &str, value: &str) -> Result<(), PlainError> {
+        self.keys.check_name(name.as_bytes())?;
+        let offset = value.as_ptr().addr() - self.text.as_ptr().addr();
+
+        if value.starts_with(['{', '[']) {
+            let is_object = value.starts_with('{');
+            let members = split_json(value)?;
+            if is_object && members.is_empty() {
+                self.keys.skip(name.as_bytes(), "is empty");
+            }
+            if is_object || members.iter().any(|(_, item)| item.starts_with('{')) {
+                return self.add_json_members(&format!("{name}/"), members);
+            }
+        }
+
+        if value == "null" {
+            self.keys.skip(name.as_bytes(), "is null");
+            Ok(())
+        } else if value.starts_with('"') {
+            self.add(name, &serde_json::from_str::<String>(value)?, offset)
+        } else {
+            self.add(name, value, offset)
+        }
+    }
+
+    fn add(&mut self, name: &str, value: &str, offset: usize) -> Result<(), PlainError> {
+        self.keys.add(name.as_bytes(), value.as_bytes(), Some(self.lines.line_at(offset)))
+    }
+}
+
+/// Splits a valid JSON object or list, whose items are named by their index. Deserializing it would
+/// turn `1.10` into `1.1`, and hide a name that appears twice.
+fn split_json(text: &str) -> serde_json::Result<Members<'_>> {
+    let mut rest = &text[1..text.len() - 1];
+    let mut members = Vec::new();
+
+    while let Some(first) = take_json_value(&mut rest) {
+        members.push(if text.starts_with('{') {
+            (serde_json::from_str(first)?, take_json_value(&mut rest).unwrap_or_default())
+        } else {
+            (members.len().to_string(), first)
+        });
+    }
+    Ok(members)
+}
+
+/// Removes the next value from `rest`, with the separator before it.
+fn take_json_value<'a>(rest: &mut &'a str) -> Option<&'a str> {
+    let text = rest.trim_start_matches(|c: char| c.is_whitespace() || matches!(c, ',' | ':'));
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+
+    let value;
+    (value, *rest) = text.split_at(values.byte_offset());
+    Some(value)
+}
