@@ -20,7 +20,7 @@ jobs:
       # --init reaps orphaned test servers. With the host's /dev, new loop devices appear in the container.
       options: --privileged --init --volume /dev:/dev
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # Some checks read earlier releases from the history.
           fetch-depth: 0
@@ -30,7 +30,7 @@ jobs:
       # GitHub sets CI=true, so a missing prerequisite fails the run.
       - run: .ci/run
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ci-logs
           path: target/ci
