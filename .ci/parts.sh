@@ -122,5 +122,5 @@ part_arm_serve() {
     local binary=target/arm/solder-armel
     cp "target/arm/$arm_target/debug/solder" "$binary"
     patchelf --set-interpreter /lib/ld-linux.so.3 --replace-needed ld-linux-armhf.so.3 ld-linux.so.3 "$binary"
-    step with_only_loopback tests/system/serves.sh qemu-arm-static -cpu arm1176 -L /usr/arm-linux-gnueabi "$binary"
+    step with_only_loopback tests/system/serves.sh qemu-arm -cpu arm1176 -L /usr/arm-linux-gnueabi "$binary"
 }

@@ -43,7 +43,7 @@ jobs:
           # The packages' version depends on the tags.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
-      - run: sudo apt-get update && sudo apt-get install -y dpkg-dev python3-venv libc6-arm64-cross libc6-armhf-cross qemu-user-static
+      - run: sudo apt-get update && sudo apt-get install -y dpkg-dev python3-venv libc6-arm64-cross libc6-armhf-cross qemu-user
       - run: packaging/build
       - run: tests/system/packaged-binaries.sh target/debian
       - uses: actions/upload-artifact@v7

@@ -54,7 +54,7 @@ pub fn is_emulated() -> bool {
 /// Returns the words that run a program which was built for the tests' target.
 ///
 /// For another processor, `SOLDER_RUNNER` names the emulator, such as
-/// `qemu-arm-static -L /usr/arm-linux-gnueabihf`. Tests cannot read Cargo's own setting for that.
+/// `qemu-arm -L /usr/arm-linux-gnueabihf`. Tests cannot read Cargo's own setting for that.
 pub fn emulated(program: impl AsRef<OsStr>) -> Vec<String> {
     let runner = env::var("SOLDER_RUNNER").unwrap_or_default();
     let mut words: Vec<String> = runner.split_whitespace().map(str::to_owned).collect();

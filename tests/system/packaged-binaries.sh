@@ -3,7 +3,7 @@
 #
 # Usage: tests/system/packaged-binaries.sh DIRECTORY
 #
-# DIRECTORY holds the output of packaging/build. Requires an x86-64 machine with the packages qemu-user-static,
+# DIRECTORY holds the output of packaging/build. Requires an x86-64 machine with the packages qemu-user,
 # libc6-arm64-cross and libc6-armhf-cross.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
@@ -20,5 +20,5 @@ check() {
 }
 
 check amd64
-check arm64 qemu-aarch64-static -L /usr/aarch64-linux-gnu
-check armhf qemu-arm-static -L /usr/arm-linux-gnueabihf
+check arm64 qemu-aarch64 -L /usr/aarch64-linux-gnu
+check armhf qemu-arm -L /usr/arm-linux-gnueabihf

@@ -11,7 +11,7 @@ source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 folder=$(realpath "$1")
 cd "$(dirname "$0")/../.."
-require_programs curl qemu-aarch64-static qemu-arm-static
+require_programs curl qemu-aarch64 qemu-arm
 tests/system/packaged-binaries.sh "$folder"
 
 require_root
