@@ -11,7 +11,7 @@ idle_anonymous_bytes_max=1500000
 resident_bytes_max=17500000
 
 # Each row is the name of a job, followed by its parts. A job also runs the dependencies of those parts, and must finish
-# within an hour on a new machine with two cores. docs/internals/testing.md has the times.
+# within an hour on a new machine with two cores.
 nightly_jobs=(
     'static       feature-sets fuzz-check rust-docs loadgen'
     'binary       memory full-board proxies prometheus render archive bad-links'
