@@ -1,10 +1,9 @@
 //! `solder status --wait` returns only when it is safe to stop the next board.
 
-use test_support::{Cluster, Server, assert_contains, require};
+use test_support::{Cluster, Server, assert_contains};
 
 #[test]
 fn writes_continue_through_a_rolling_restart() {
-    require!(solder);
     let mut cluster = Cluster::with_voters(3).bootstrap();
 
     for member in cluster.all() {
@@ -31,7 +30,6 @@ fn writes_continue_through_a_rolling_restart() {
 
 #[test]
 fn fails_after_the_time_limit_if_a_board_has_just_frozen() {
-    require!(solder);
     let cluster = Cluster::with_voters(3).bootstrap();
     let leader = cluster.leader();
     let follower = cluster.follower();
