@@ -167,7 +167,9 @@ mod tests {
     ) -> (io::Result<TlsStream<Async<UnixStream>>>, thread::JoinHandle<T>) {
         let identity = rcgen::generate_simple_self_signed(["board".to_owned()]).unwrap();
         let key = identity.signing_key.serialize_der().try_into().unwrap();
-        let builder = ServerConfig::builder().with_no_client_auth();
+        let builder =
+            ServerConfig::builder_with_provider(solder_common::tls::crypto_provider().into());
+        let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = builder.with_single_cert(vec![identity.cert.der().clone()], key).unwrap();
 
         let (near, far) = UnixStream::pair().unwrap();

@@ -72,8 +72,8 @@ codes! {
              REVISION`, or raise --quota-backend-bytes",
         ALARM_CORRUPT = "alarm-corrupt":
             "compare the members with `solder endpoint hashkv --cluster`, and decide whose data \
-             to keep. Remove the other members, and join them again with empty data directories. \
-             Then run `solder alarm disarm`",
+             to keep. Remove the other members, and let them join again. Then run `solder alarm \
+             disarm`",
         DEVICES_NOT_RUNNING = "devices-not-running":
             "Solder keeps retrying. Check this board's other conditions",
         SERVICES_NOT_RUNNING = "services-not-running":
@@ -95,8 +95,8 @@ codes! {
             "restore what the limit needs, or remove only that condition with `solder gpio limit \
              OUTPUT --remove --while CONDITION`",
         SERVICE_DOWN = "service-down":
-            "start or repair the program, or bring its board online. `solder service list` shows \
-             why the check fails",
+            "start or repair the program, or bring its board online. `solder status` shows why \
+             its check fails",
         SINGLETON_DOWN = "singleton-down":
             "check `journalctl -t solder-singleton` on its boards",
         TASK_FAILED = "task-failed":
@@ -136,7 +136,8 @@ codes! {
             "use --data-dir to store the data on a local SD card or disk, with a file system such \
              as ext4",
         STORAGE_ROLLED_BACK = "storage-rolled-back":
-            "start each of those boards, or remove it with `solder member remove NAME`",
+            "start each voter that it waits for, or remove that voter with `solder member remove \
+             NAME`",
         WRITES_LOST = "writes-lost":
             "start any other boards, which may have those writes. Otherwise repeat your last \
              changes, and replace the SD card",
@@ -190,7 +191,8 @@ codes! {
             "switch the output off by hand, then delete the files that the status names and \
              restart Solder",
         CAPACITY_EXCEEDED = "capacity-exceeded":
-            "remove some, or raise the limit if the board has memory to spare",
+            "remove some devices or rules, or raise `device-capacity` or `rule-capacity` if the \
+             board has memory to spare",
         CLOCK_NOT_SET = "clock-not-set":
             "set up NTP (see `timedatectl`) or add an RTC. If you set the clock yourself, add \
              `trust-clock = true` to the board's config file",
@@ -245,16 +247,16 @@ codes! {
             "add `lazytime` to the card's options in /etc/fstab, then run `sudo mount -o \
              remount,lazytime /`",
         STARTING = "starting":
-            "wait",
+            "wait until it has started. `journalctl -u solder` shows its progress",
         CATCHING_UP = "catching-up":
-            "wait, and use another board meanwhile",
+            "keep it running until the copy is complete, and use another board meanwhile",
         SENDING_STORE = "sending-store":
-            "wait",
+            "keep both boards running until the copy is complete",
         DEVICE_THROTTLED = "device-throttled":
             "check for a loose wire or a rule without `until`, or set `debounce` on the input",
         RULES_NOT_COMBINED = "rules-not-combined":
-            "remove them (see `solder gpio automations`), and add rules with `solder gpio rule \
-             OUTPUT NAME --while CONDITION`",
+            "remove the output's automations (see `solder gpio automations`), and add rules with \
+             `solder gpio rule OUTPUT NAME --while CONDITION`",
         OUTPUT_OVERRIDDEN = "output-overridden":
             "to follow the rules now, run `solder gpio set OUTPUT auto`",
         OUTPUTS_KEPT = "outputs-kept":

@@ -27,6 +27,9 @@ pub fn describe_stored(part: &KeyPart, value: &str) -> String {
 fn describe(part: &KeyPart, automation: &Automation) -> String {
     let sentence = match (&automation.form, automation.to_rule(part)) {
         (Form::Wire(wire), _) => describe_wire(wire, &automation.conditions),
+        (Form::Schedule(windows), _) => {
+            with_conditions(Test::Windows(windows.clone()).to_string(), &automation.conditions)
+        }
         (_, Some(rule)) => describe_rule(&rule),
         (_, None) => return automation.to_string(),
     };
@@ -53,16 +56,16 @@ fn describe_rule(rule: &Rule) -> String {
 }
 
 fn describe_wire(wire: &Wire, conditions: &[RuleCondition]) -> String {
-    let mut text = Wire { if_unknown: None, ..*wire }.to_string();
-    if !conditions.is_empty() {
-        text += &format!(" {}", describe_all(conditions));
-    }
-
+    let text = with_conditions(Wire { if_unknown: None, ..*wire }.to_string(), conditions);
     match wire.if_unknown {
         None => text,
         Some(IfUnknown::Hold) => format!("{text}, and unchanged while the input is unknown"),
         Some(level) => format!("{text}, and {level} while the input is unknown"),
     }
+}
+
+fn with_conditions(text: String, conditions: &[RuleCondition]) -> String {
+    if conditions.is_empty() { text } else { format!("{text} {}", describe_all(conditions)) }
 }
 
 fn describe_all(conditions: &[RuleCondition]) -> String {

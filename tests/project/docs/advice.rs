@@ -16,8 +16,8 @@ use crate::project::files::{files_with_extension, read, sources_without_tests};
 const INCOMPLETE: [&str; 3] =
     ["required arguments were not provided", "requires a subcommand", "a value is required"];
 
-/// A literal that contains one of these texts is about the flags of another program.
-const OTHER_PROGRAMS: [&str; 1] = ["systemctl"];
+/// A literal that contains one of these texts names a flag of another program, or a flag to omit.
+const OTHER_FLAGS: [&str; 5] = ["systemctl", "curl ", "--format=%", "this is etcd", "omit --"];
 
 #[test]
 fn recommended_commands_are_accepted() {
@@ -50,7 +50,7 @@ fn recommended_flags_exist() {
     let mut failures = Vec::new();
     for (path, text) in messages() {
         // A literal without a space is an argument, and not a message.
-        if text.contains(' ') && !OTHER_PROGRAMS.iter().any(|name| text.contains(name)) {
+        if text.contains(' ') && !OTHER_FLAGS.iter().any(|name| text.contains(name)) {
             let unknown: Vec<&str> = long_flags(&text).difference(&known).copied().collect();
             if !unknown.is_empty() {
                 failures.push(format!("{}: {unknown:?} in {text:?}", path.display()));
@@ -64,7 +64,7 @@ fn recommended_flags_exist() {
 fn finds_a_wrong_recommendation() {
     for (text, is_valid) in [
         ("run `solder gpio set {output} auto`", true),
-        ("use `solder member`", true),
+        ("use `solder member remove`", true),
         ("run `sudo solder relaod`", false),
         ("run `solder member remove {name} --now`", false),
         ("run `solder get a b c`", false),

@@ -1,13 +1,13 @@
-//! Generates `docs/reference/conditions.md` from the list of condition codes, and from their
-//! entries in the troubleshooting guide. Also generates the fix in each of those entries. The tests
-//! fail if a page differs, and `UPDATE_GOLDENFILES=1` rewrites it.
+//! Generates `docs/reference/conditions.md` from the list of condition codes, and the fix in each
+//! entry of the troubleshooting guide. The tests fail if a page differs, and `UPDATE_GOLDENFILES=1`
+//! rewrites it.
 
 use std::collections::BTreeMap;
 
 use solder_client::rpc::conditions;
 use test_support::golden;
 
-use super::markdown::{table, with_full_stop};
+use super::markdown::table;
 use super::{UPDATE, assert_page_is_current};
 use crate::project::files::read;
 
@@ -16,32 +16,26 @@ const GUIDE: &str = "docs/operate/troubleshooting.md";
 const FIX_LABEL: &str = "**Fix:** ";
 
 const INTRODUCTION: &str = "A condition is a problem or state that `solder status` reports. Its \
-    code is stable, so scripts and alerts can rely on it. Each code links to its fix in \
+    code is stable, so scripts and alerts can rely on it. Each code links to its meaning and its fix in \
     [Troubleshooting](../operate/troubleshooting.md). \
     [Monitoring](../operate/monitoring.md#check-the-status) explains the severities.";
 
 #[test]
 fn conditions_page_is_up_to_date() {
-    let guide = read(GUIDE);
     let severities: BTreeMap<&str, &str> = conditions::ALL.iter().copied().collect();
 
     let mut rows = Vec::new();
     for (code, severity) in severities {
         let link = format!("[`{code}`](../operate/troubleshooting.md#{code})");
-        let meaning = rebase_links(&first_sentence_of_entry(&guide, code));
-        rows.push([link, severity.to_owned(), meaning]);
+        rows.push([link, severity.to_owned()]);
     }
 
     let blocks = [
         "# Condition codes".to_owned(),
         INTRODUCTION.to_owned(),
-        table(["Code", "Severity", "Meaning"], rows),
+        table(["Code", "Severity"], rows),
     ];
-    assert_page_is_current(
-        "conditions",
-        &format!("src/client/rpc/condition_codes.rs and {GUIDE}"),
-        &blocks,
-    );
+    assert_page_is_current("conditions", "src/client/rpc/condition_codes.rs", &blocks);
 }
 
 /// An entry is a heading, a paragraph that explains the code, the fix, and any further paragraphs.
@@ -82,21 +76,4 @@ fn format_fix(fix: &str) -> String {
     let text = words.join(" ");
     let (first, rest) = text.split_at(1);
     format!("{FIX_LABEL}{}{rest}.", first.to_uppercase())
-}
-
-fn first_sentence_of_entry(guide: &str, code: &str) -> String {
-    let Some((_, entry)) = guide.split_once(&format!("### `{code}`\n\n")) else {
-        panic!("{GUIDE} has no entry for {code}");
-    };
-    let paragraph = entry.split("\n\n").next().unwrap().replace('\n', " ");
-    with_full_stop(paragraph.split(". ").next().unwrap())
-}
-
-/// Makes the links in a text from the guide work in `docs/reference/`.
-fn rebase_links(text: &str) -> String {
-    // Give a bare anchor the guide's file name, prefix each target with the guide's directory, and
-    // then shorten the targets that leave that directory again.
-    text.replace("](#", "](troubleshooting.md#")
-        .replace("](", "](../operate/")
-        .replace("../operate/../", "../")
 }

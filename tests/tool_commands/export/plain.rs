@@ -9,6 +9,9 @@ use test_support::{Cli, Server, assert_contains};
 
 use super::{Changes, NO_CHANGES, export_file, run_import_with_flags, stored_keys, stored_value};
 
+/// The exit status.
+const INVALID_INPUT: i32 = 3;
+
 struct Fixture {
     server: Server,
     dir: TempDir,
@@ -91,7 +94,8 @@ fn flattens_json_and_toml_without_converting_values() {
         {"db": {"host": "nas\u00e9", "version": 1.10, "id": 12345678901234567890123},
          "debug": false, "rooms": ["a", 1.50], "servers": [{"port": 80}], "no": null}"#;
     const TOML: &str = r#"debug = false # a comment
-        rooms = ["a", 1.50]
+        rooms = ['a',
+ 1.50,]
         [db]
         host = 'nasé'
         version = 1.10
@@ -103,7 +107,7 @@ fn flattens_json_and_toml_without_converting_values() {
         ("db/version", "1.10"),
         ("db/id", "12345678901234567890123"),
         ("debug", "false"),
-        ("rooms", r#"["a", 1.50]"#),
+        ("rooms", r#"["a",1.50]"#),
         ("servers/0/port", "80"),
     ];
 
@@ -127,10 +131,13 @@ fn reads_a_directory_without_its_hidden_files() {
     let expected = ["port", "tls/ca.pem", "link"].map(|name| (name, "80\r\n"));
     fixture.assert_imports("conf", &expected);
     assert_message("hidden", &fixture.cli().run("import conf/ --prefix app").stderr);
-    assert_message("no prefix", &fixture.cli().fails("import conf"));
+    assert_message("no prefix", &fixture.cli().fails_with(INVALID_INPUT, "import conf"));
 
     symlink(".", fixture.dir.path().join("conf/loop")).unwrap();
-    assert_contains(&fixture.cli().fails("import conf --prefix app/"), "Nothing was changed");
+    assert_contains(
+        &fixture.cli().fails_with(INVALID_INPUT, "import conf --prefix app/"),
+        "Nothing was changed",
+    );
 }
 
 #[test]
@@ -195,17 +202,23 @@ fn names_the_cause_of_an_unclear_file() {
         ("yaml", "db:\n  host: secret\n"),
         ("twice.json", r#"{"a": {"b": 1}, "a/b": 2}"#),
         ("cut.json", r#"{"a": "secret", "#),
+        ("comma.json", r#"{"a": "secret", }"#),
         ("list.json", "[1, 2]"),
         ("consul.json", r#"[{"key": "a", "value": "secret!"}]"#),
         ("deep.json", &deep),
         ("export.toml", &export),
     ] {
         fixture.write(name, content);
-        let error = fixture.cli().fails(["import", name, "--prefix", "app/", "--prune"]);
+        let error = fixture
+            .cli()
+            .fails_with(INVALID_INPUT, ["import", name, "--prefix", "app/", "--prune"]);
         assert!(!error.contains("secret"), "{error}");
         assert_message(name, &error);
     }
 
     assert_eq!(stored_keys(&fixture.server, "app/").len(), 1);
-    assert_message("without --prefix", &fixture.cli().stdin("DB_HOST=nas").fails("import -"));
+    assert_message(
+        "without --prefix",
+        &fixture.cli().stdin("DB_HOST=nas").fails_with(INVALID_INPUT, "import -"),
+    );
 }

@@ -1,13 +1,12 @@
 //! Generates secrets from the operating system's random number generator.
 
-use crate::tls::crypto_provider;
+use ring::rand::{SecureRandom as _, SystemRandom};
 
 /// Returns 128 cryptographically secure random bits. Use `fastrand` for numbers that only need to
 /// be unique.
 pub fn random_secret() -> [u8; 16] {
     let mut secret = [0; 16];
-    let random = crypto_provider().secure_random;
-    random.fill(&mut secret).expect("the system has randomness once it has booted");
+    SystemRandom::new().fill(&mut secret).expect("the system has randomness once it has booted");
     secret
 }
 

@@ -148,8 +148,8 @@ async fn reject_reported_states(api: &Api, devices: &[DeviceName]) -> ApiResult 
 
         if listed.is_some_and(|listed| listed.contains_key(&device.name)) {
             let reason = format!(
-                "devices/{device} is the state that its board reports. To send a command, write \
-                 to devices/{device}/set, or run `solder gpio set`"
+                "devices/{device} is the state that its board reports. To change an output or a \
+                 set point, write to devices/{device}/set, or run `solder gpio set`"
             );
             return Err(ApiError::new(Code::InvalidArgument, reason));
         }

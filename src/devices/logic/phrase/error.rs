@@ -92,10 +92,12 @@ fn find_mistake(condition: &str, phrase: &str) -> Option<PhraseError> {
         return Some(PhraseError::Negation { opposite: opposite(&format!("{before} {after}")) });
     }
 
-    if let Some((start, end)) = split_at(&padded, " until ")
-        && (Compared::find(start).is_none() || Compared::find(&format!(" {end}")).is_some())
-    {
-        return Some(PhraseError::Until);
+    if let Some((start, end)) = split_at(&padded, " until ") {
+        let end = format!(" {end}");
+        let has_test = Compared::find(&end).is_some() || EQUALS.iter().any(|it| end.contains(it));
+        if has_test || Compared::find(start).is_none() {
+            return Some(PhraseError::Until);
+        }
     }
 
     let (subject, value) = EQUALS.iter().find_map(|operator| split_at(condition, operator))?;

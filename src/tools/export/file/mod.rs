@@ -35,7 +35,7 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use solder_base::types::Bytes;
 
-pub(super) use self::pasted::clean as without_comments;
+pub(super) use self::pasted::{clean as without_comments, compact};
 pub(super) use self::read::{
     Entry, LineIndex, ParseError, ParsedFile, SizeLimit, clean, decode, parse,
 };

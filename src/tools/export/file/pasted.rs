@@ -37,6 +37,18 @@ pub(super) fn count_assignments(text: &str) -> usize {
     count
 }
 
+/// Removes all whitespace outside of strings.
+pub(crate) fn compact(text: &str) -> String {
+    let mut compacted = String::new();
+    let mut rest = text.trim_start();
+    while let Some(first) = rest.chars().next() {
+        let (token, after) = rest.split_at(string_len(rest).unwrap_or(first.len_utf8()));
+        compacted.push_str(token);
+        rest = after.trim_start();
+    }
+    compacted
+}
+
 /// Returns the length of the fence, comment or space with which `text` starts.
 fn noise_len(text: &str) -> Option<usize> {
     if LINE_MARKERS.iter().any(|marker| text.starts_with(marker)) {

@@ -212,7 +212,8 @@ fn conflicting_mode(before: &DeviceState, after: &DeviceState) -> Option<Combine
 /// A file has no values of virtual numbers, so a new cluster may lack a set point.
 fn warn_about_set_points(plan: &mut Plan, overview: &Overview) {
     let is_unset = |state: &DeviceState| {
-        state.number.is_some_and(|range| range.is_set_point()) && state.health == Health::Failed
+        let is_set_point = state.number.is_some_and(|range| range.is_set_point());
+        is_set_point && !state.has_topic() && state.health == Health::Failed
     };
 
     for change in &plan.changes {

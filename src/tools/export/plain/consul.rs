@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::{Keys, PlainError};
 use crate::export::count;
@@ -12,7 +13,7 @@ struct ConsulKey {
     #[serde(alias = "Key")]
     key: String,
     #[serde(default, alias = "Flags")]
-    flags: u64,
+    flags: Value,
     /// In base64. The API sends an empty value as null.
     #[serde(alias = "Value", deserialize_with = "Option::deserialize")]
     value: Option<String>,
@@ -38,7 +39,8 @@ pub(super) fn parse(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
         keys.add(&key.as_bytes()[name_start..], &value, None)?;
     }
 
-    let flagged = items.iter().filter(|item| item.flags != 0).count();
+    let flagged =
+        items.iter().filter(|item| item.flags.as_u64().is_some_and(|flags| flags != 0)).count();
     if flagged > 0 {
         keys.notes.push(format!("left out Consul's flags of {}", count(flagged, "key")));
     }

@@ -49,6 +49,8 @@ pub(super) enum PlainError {
     Toml { line: usize, message: String },
     #[error("invalid JSON: {0}")]
     Json(#[from] serde_json::Error),
+    #[error("line {line}: JSON allows no comma after the last item")]
+    Comma { line: usize },
     #[error("the JSON must be an object, or a list from `consul kv export`")]
     NotAnObject,
     #[error("the value of {key:?} is not in base64, as `consul kv export` writes it")]
@@ -166,6 +168,10 @@ pub(super) fn parse(
     limit: SizeLimit,
 ) -> Result<Keys, PlainError> {
     let text = file::decode(bytes, limit)?;
+    if text.trim().is_empty() {
+        return Err(PlainError::NoKeys);
+    }
+
     let parse_as = |format| {
         let mut keys = Keys::new(prefix, limit);
         match format {

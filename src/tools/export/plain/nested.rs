@@ -1,14 +1,15 @@
 //! Flattens JSON and TOML. Each level of nesting becomes a part of the key.
 //!
-//! A list is one value, exactly as it was typed. But if it holds a table, its items are numbered
-//! from 0, as in `servers/0/host`.
+//! A list is one value, in JSON without spaces, so that a new layout is not a change. But if it
+//! holds a table, its items are numbered from 0, as in `servers/0/host`.
 
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{Keys, PlainError, consul};
-use crate::export::file::LineIndex;
+use crate::export::file::{LineIndex, compact};
 
 /// Names and values, each with the text of one JSON value.
 type Members<'a> = Vec<(String, &'a str)>;
@@ -20,7 +21,15 @@ struct Flattener<'a> {
 }
 
 pub(super) fn parse_json(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
-    serde_json::from_str::<IgnoredAny>(text)?;
+    if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
+        let before = text.lines().take(error.line()).collect::<String>();
+        let has_comma = [",}", ",]"].iter().any(|end| compact(&before).contains(end));
+        return Err(if has_comma {
+            PlainError::Comma { line: error.line() }
+        } else {
+            error.into()
+        });
+    }
 
     let root = text.trim();
     match root.chars().next() {
@@ -66,10 +75,26 @@ impl<'a> Flattener<'a> {
                     self.add_toml(&format!("{name}/{index}"), item)?;
                 }
             }
+            DeValue::Array(_) => self.add(name, &self.toml_to_json(value), offset)?,
             DeValue::String(text) => self.add(name, text, offset)?,
             _ => self.add(name, &self.text[value.span()], offset)?,
         }
         Ok(())
+    }
+
+    /// Converts a list or its item. Numbers stay as typed.
+    fn toml_to_json(&self, value: &Spanned<DeValue<'_>>) -> String {
+        let typed = &self.text[value.span()];
+        match value.get_ref() {
+            DeValue::Array(items) => {
+                let items: Vec<String> = items.iter().map(|item| self.toml_to_json(item)).collect();
+                format!("[{}]", items.join(","))
+            }
+            DeValue::String(text) => Value::from(&**text).to_string(),
+            _ if serde_json::from_str::<IgnoredAny>(typed).is_ok() => typed.to_owned(),
+            // JSON has no dates, and no numbers such as `0x1F`.
+            _ => Value::from(typed).to_string(),
+        }
     }
 
     fn add_json_members(&mut self, parent: &str, members: Members<'_>) -> Result<(), PlainError> {
@@ -101,7 +126,7 @@ impl<'a> Flattener<'a> {
         } else if value.starts_with('"') {
             self.add(name, &serde_json::from_str::<String>(value)?, offset)
         } else {
-            self.add(name, value, offset)
+            self.add(name, &compact(value), offset)
         }
     }
 

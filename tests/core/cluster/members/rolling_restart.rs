@@ -1,9 +1,10 @@
 //! `solder status --wait` returns only when it is safe to stop the next board.
 
-use test_support::{Cluster, Server, assert_contains};
+use test_support::{Cluster, Server, assert_contains, require};
 
 #[test]
 fn writes_continue_through_a_rolling_restart() {
+    require::solder();
     let mut cluster = Cluster::with_voters(3).bootstrap();
 
     for member in cluster.all() {
@@ -30,6 +31,7 @@ fn writes_continue_through_a_rolling_restart() {
 
 #[test]
 fn fails_after_the_time_limit_if_a_board_has_just_frozen() {
+    require::solder();
     let cluster = Cluster::with_voters(3).bootstrap();
     let leader = cluster.leader();
     let follower = cluster.follower();
