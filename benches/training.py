@@ -371,7 +371,7 @@ def use_invited_cluster(site: Site) -> Iterator[str]:
 
     for board in (second, third):
         site.start(board, f"--discovery={url}", config=BOARD_CONFIG)
-    site.wait_for(first, "solder status | grep 'one may fail'")
+    site.wait_for(first, "solder status | grep 'Healthy: .* tolerates'")
     yield "Joining"
 
     site.shell(first, KEYS + MEMBERS + STATUS, client="solder")

@@ -71,7 +71,7 @@ reflash() { on "$1" dpkg --purge solder >/dev/null 2>&1; }
 
 # expect_cluster [FLAG...]: the three boards are the voters of one cluster, which has the key `lamp`.
 expect_cluster() {
-    soon 'one may fail' $hall solder status "$@"
+    soon 'Healthy: 3 boards, tolerates 1 failure' $hall solder status "$@"
     expect '3 boards' $hall sh -c 'solder status "$@" || true' - "$@"
     for board in "${boards[@]}"; do expect bright "$board" solder get lamp "$@"; done
 }

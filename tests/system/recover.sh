@@ -68,7 +68,7 @@ new_cluster() {
 # Checks that all `boards` are healthy, that their two devices each work, and that the wire works.
 check_cluster() {
     soon "$((2 * ${#boards[@]})) devices: good" $laptop solder status
-    [ ${#boards[@]} -lt 3 ] || soon "3 boards, one may fail" $laptop solder status
+    [ ${#boards[@]} -lt 3 ] || soon "Healthy: 3 boards, tolerates 1 failure" $laptop solder status
     for board in "${boards[@]}"; do
         soon healthy "$board" sh -c 'solder status >/dev/null && echo healthy'
         expect "lamp is off" $laptop solder gpio set "$board/lamp" off

@@ -99,7 +99,10 @@ join_others() {
     wait_for_voters
 }
 
-wait_for_voters() { soon 'one may fail' $kitchen solder status; }
+# Versions before 0.6 print "one may fail".
+wait_for_voters() {
+    soon voting $kitchen sh -c "solder status | grep -E 'one may fail|Healthy: .* tolerates 1' && echo voting"
+}
 upgrade() { expect "$saved" "$1" sh -c "$install_new"; }
 
 add_limit_and_singleton() {

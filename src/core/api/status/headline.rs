@@ -1,5 +1,5 @@
 //! Sums up the status in one line: whether the cluster is healthy, what is wrong, and how many
-//! boards may fail.
+//! failures it tolerates.
 
 use solder_base::input::natural_order;
 use solder_client::rpc::Condition;
@@ -154,14 +154,10 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         ));
     }
 
-    // After "Needs attention", "may fail" would read like a prediction.
-    let is_healthy = verdict == Verdict::Healthy;
     Tolerance::Writable(match current.len() - quorum {
         0 => no_failover_headline(total, &current),
-        1 if is_healthy => format!("{total} boards, one may fail"),
-        spare if is_healthy => format!("{total} boards, {spare} may fail"),
-        1 => format!("{total} boards, writes continue if one fails"),
-        spare => format!("{total} boards, writes continue if {spare} fail"),
+        1 => format!("{total} boards, tolerates 1 failure"),
+        spare => format!("{total} boards, tolerates {spare} failures"),
     })
 }
 

@@ -36,7 +36,7 @@ fn only_current_voters_count_towards_the_tolerance() {
     for (boards, expected) in [
         ("vl", "Healthy: 2 boards, no failover: writes stop if b0 fails. Add a third board"),
         ("vv", "Healthy: 2 boards, no failover: writes stop if b0 or b1 fails. Add a third board"),
-        ("vvvll", "Healthy: 5 boards, one may fail"),
+        ("vvvll", "Healthy: 5 boards, tolerates 1 failure"),
         (
             "vov",
             "Needs attention: board offline (b1). 3 boards, no failover: writes stop if b0 or b2 \
@@ -52,11 +52,11 @@ fn only_current_voters_count_towards_the_tolerance() {
         ("ss", "2 boards: no voter can store changes. Writes are blocked"),
         ("voo", "No quorum: 1 of 3 boards online. Writes are blocked"),
         ("vool", "No quorum: 1 of 3 voters online. Writes are blocked"),
-        ("vvvvv", "Healthy: 5 boards, 2 may fail"),
-        ("vvvvs", "Needs attention: disk full (b4). 5 boards, writes continue if one fails"),
+        ("vvvvv", "Healthy: 5 boards, tolerates 2 failures"),
+        ("vvvvs", "Needs attention: disk full (b4). 5 boards, tolerates 1 failure"),
         (
             "vvvvvvsss",
-            "Needs attention: disk full (b6), disk full (b7) and 1 more. 9 boards, writes continue if one fails",
+            "Needs attention: disk full (b6), disk full (b7) and 1 more. 9 boards, tolerates 1 failure",
         ),
     ] {
         assert_eq!(summarized(boards).headline, expected);
@@ -74,7 +74,7 @@ fn a_problem_outside_the_boards_makes_the_cluster_unhealthy() {
     assert!(!status.is_healthy);
     assert_eq!(
         status.headline,
-        "Needs attention: task failed (on b0). 3 boards, writes continue if one fails"
+        "Needs attention: task failed (on b0). 3 boards, tolerates 1 failure"
     );
 }
 

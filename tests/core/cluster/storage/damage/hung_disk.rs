@@ -193,7 +193,7 @@ fn a_learner_replaces_a_hung_voter() {
     hang(&cluster, voter, &disk);
     let (learner, _) = cluster.join_learner();
     wait::until("the learner votes", || !cluster.wait_for_status(learner).is_learner);
-    wait_for_report(&cluster, &[0], voter, "writes continue if one fails");
+    wait_for_report(&cluster, &[0], voter, "tolerates 1 failure");
 
     release(&cluster, voter, &disk);
     cluster.wait_for_log(voter, "this board is a learner now: its disk was hung");
