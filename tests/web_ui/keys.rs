@@ -6,7 +6,7 @@
 use test_support::{Server, golden};
 
 use super::browser::{Browser, Key, PHONE, element};
-use super::fixtures::{get, put};
+use super::fixtures::{get, put, wait_for_value};
 
 const EDITOR: &str = "dialog textarea";
 const SAVE_BUTTON: &str = "dialog .main";
@@ -77,4 +77,60 @@ fn long_key_is_shortened_so_that_its_dialog_fits_on_a_phone() {
     // The details have the whole key.
     browser.click("dialog summary");
     assert_eq!(browser.text("dialog .copy code"), key);
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn broken_json_is_saved_only_after_a_warning() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    put(&server, "config", "[]");
+    browser.open(&server, "keys");
+    browser.wait_for(".identity");
+    open_editor(&mut browser, "[]");
+
+    // A second click on the same button is no confirmation.
+    type_value(&mut browser, "[1,,]");
+    browser.click(SAVE_BUTTON);
+    browser.click(SAVE_BUTTON);
+    browser.wait_for_text(ERROR, "JSON");
+    assert_eq!(get(&server, "config").as_deref(), Some("[]"));
+
+    let save_anyway = format!("{SAVE_BUTTON} + button");
+    assert_eq!(browser.text(&save_anyway), "Save anyway");
+    browser.click(&save_anyway);
+    wait_for_value(&server, "config", "[1,,]");
+
+    // The stored value is not JSON now, so the next edit needs no confirmation.
+    browser.wait_for_count("dialog", 0);
+    browser.wait_for_text(".tree .value", "[1,,]");
+    open_editor(&mut browser, "[1,,]");
+    type_value(&mut browser, "text");
+    browser.click(SAVE_BUTTON);
+    wait_for_value(&server, "config", "text");
+    browser.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn editor_changes_only_what_the_user_has_edited() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    let numbers = r#"{"id":12345678901234567890,"version":1.10,"size":1e3,"on":false}"#;
+    let lines = "a=1\r\nb=2";
+
+    for (value, shown, saved) in [
+        (numbers, numbers.to_owned(), numbers.replace("false", "true")),
+        (lines, lines.replace('\r', ""), lines.to_owned()),
+    ] {
+        put(&server, "config", value);
+        browser.open_url(&format!("http://{}/?{}#keys", server.address(), value.len()));
+        browser.wait_for(".identity");
+        open_editor(&mut browser, &shown);
+
+        type_value(&mut browser, &shown.replace("false", "true"));
+        browser.click(SAVE_BUTTON);
+        browser.wait_for_text("#toast", "Saved");
+        assert_eq!(get(&server, "config"), Some(saved));
+    }
 }

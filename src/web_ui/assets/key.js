@@ -26,6 +26,15 @@ function prettyPrint(value) {
   }
 }
 
+function isJsonObjectOrArray(text) {
+  try {
+    const parsed = JSON.parse(text);
+    return typeof parsed === "object" && parsed !== null;
+  } catch {
+    return false;
+  }
+}
+
 /** Empty if the value was written before the board started. */
 const writtenAt = ({ age }) => (age === null ? "" : formatTimestamp(new Date(Date.now() - age * 1000)));
 
@@ -49,15 +58,27 @@ export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
   let values = [];
   const keyText = fromHex(id);
   const name = textInput({ id: "name", value: keyText });
-  const input = el("textarea", { id: "value", dir: "auto", rows: "4", spellcheck: "false", autocapitalize: "none" });
+  const input = el("textarea", { id: "value", dir: "auto", rows: "4", spellcheck: "false", autocapitalize: "none", oninput: clearWarning });
   const [facts, message] = [mutedLine(), errorLine()];
   // An unedited value is saved with its original formatting.
   const editedValue = () => (input.value === initialText ? record.value || "" : input.value);
-  const saveButton = el("button", { class: "main", onclick: () => write(editedValue(), "Saved") }, "Save");
+  const saveButton = el("button", { class: "main", onclick: save }, "Save");
+  const saveAnywayButton = el("button", { hidden: true, onclick: () => write(editedValue(), "Saved") }, "Save anyway");
   const deleteButton = el("button", { class: "danger", hidden: isNew, onclick: () => write(null, "Deleted") }, "Delete");
   const reloadButton = el("button", { hidden: true, onclick: load }, "Load the new value");
   const olderButton = el("button", { hidden: true, onclick: loadHistory }, "Show more");
   const [versions, chart] = [el("ol", { class: "versions" }), el("div")];
+
+  function save() {
+    if (!isJsonObjectOrArray(initialText) || isJsonObjectOrArray(input.value)) return write(editedValue(), "Saved");
+    setContent(message, "Not saved: the value is no longer a valid JSON object or array.");
+    saveAnywayButton.hidden = false;
+  }
+
+  function clearWarning() {
+    if (!saveAnywayButton.hidden) setContent(message);
+    saveAnywayButton.hidden = true;
+  }
 
   async function load() {
     try {
@@ -67,12 +88,13 @@ export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
     }
     const { isGone, canEdit, value } = record;
     setContent(message);
-    initialText = isGone ? "" : canEdit ? prettyPrint(value) : value;
-    input.value = initialText;
+    input.value = isGone ? "" : canEdit ? prettyPrint(value) : value;
+    // A text area changes CRLF to LF, which is not an edit.
+    initialText = input.value;
     input.rows = Math.min(14, initialText.split("\n").length + 1);
     input.readOnly = saveButton.hidden = !canWrite(id) || (!isGone && !canEdit);
     deleteButton.hidden = isGone || !canWrite(id);
-    reloadButton.hidden = true;
+    reloadButton.hidden = saveAnywayButton.hidden = true;
     setContent(facts, describeKey(record));
     before = isGone ? deleted : record.revision;
     values = canEdit ? [value] : [];
@@ -83,6 +105,7 @@ export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
   /** Writes a value, or deletes the key if `value` is null. Offers to undo the write if the old state can be restored. */
   async function write(value, verb) {
     setContent(message);
+    saveAnywayButton.hidden = true;
     const key = isNew ? toHex(name.value) : id;
     const previous = record;
     try {
@@ -130,7 +153,7 @@ export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
     isNew ? el("div", {}, labelled("Key", name)) : abbreviateKey(keyText) !== keyText && el("details", {}, el("summary", {}, "Show the full key"), copyBlock(keyText)),
     el("div", {}, labelled("Value", input), facts),
     message,
-    buttonRow(saveButton, reloadButton, deleteButton),
+    buttonRow(saveButton, saveAnywayButton, reloadButton, deleteButton),
     !isNew && el("section", {}, chart, el("h3", {}, "History"), versions, olderButton),
   ];
   if (!isNew) load();
