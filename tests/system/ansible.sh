@@ -71,7 +71,9 @@ reflash() { on "$1" dpkg --purge solder >/dev/null 2>&1; }
 
 # expect_cluster [FLAG...]: the three boards are the voters of one cluster, which has the key `lamp`.
 expect_cluster() {
-    soon 'Healthy: 3 boards, tolerates 1 failure' $hall solder status "$@"
+    # Versions before 0.6 print "one may fail".
+    local is_voting='solder status "$@" | grep -E "one may fail|Healthy: .* tolerates 1" && echo voting'
+    soon voting $hall sh -c "$is_voting" - "$@"
     expect '3 boards' $hall sh -c 'solder status "$@" || true' - "$@"
     for board in "${boards[@]}"; do expect bright "$board" solder get lamp "$@"; done
 }
