@@ -111,11 +111,10 @@ function gettingStarted() {
   const step = (title, text, ...more) => el("li", {}, el("h3", {}, title), el("p", {}, text), more);
   const steps = [
     step(
-      "Add a device",
-      "Start with the board’s built-in LED, which needs no wiring. Run this on the board:",
-      // The grep makes it safe to run the command twice. A Pi 5 lights this LED at brightness 0.
-      copyBlock(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\nactive-low = %s\\n' $(grep -qs 'Pi 5 ' /proc/device-tree/model && echo true || echo false) | sudo tee -a $f; sudo systemctl restart solder`),
-      mutedLine(prose("The LED appears here automatically. For a simulated home, run `solder demo` on a computer.")),
+      "Store a value",
+      "Run this on the board. The value then appears under Keys.",
+      copyBlock("solder put greeting hello"),
+      mutedLine(prose("Lamps, buttons and sensors appear here. To add one, see `solder gpio add --help`.")),
     ),
     canAdminister() && step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", el("button", { onclick: openAddPhone }, icon("phone"), "Show QR code")),
     allBoards().length < 3 && canAddBoard() && step("Add boards", "With three boards, the cluster keeps working if one fails.", el("button", { onclick: openAddBoard }, icon("plus"), "Add a board")),
