@@ -1,8 +1,8 @@
 //! The server-sent event stream of one open web UI: the current state, and then every change.
 //!
 //! - `hello`, `{"board":"kitchen","token":"9f86.."}`: always the first event.
-//! - `boards`, `{"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}]}`: the IDs of
-//!   all boards, and the status of those that have changed.
+//! - `boards`, `{"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}],"status":{..}}`:
+//!   the IDs of all boards, the status of those that have changed, and the cluster's summary.
 //! - `devices` and `services`, `{"all":true,"items":[..]}`: the whole list, or only changes if
 //!   `all` is not set. With `more`, the list continues in the next event.
 //! - `singletons`, `[{"code":"singleton-down",..}]`: the conditions of singletons that run nowhere.
@@ -30,15 +30,13 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use serde::Serialize;
 use serde_json::{Value, json};
 use solder_api::calls::next_message;
 use solder_api::codec::UNBUFFERED;
 use solder_api::codec::text::json_text;
 use solder_api::lists::{List, ListKind, SharedList};
-use solder_api::overview::boards::{self, BoardsSnapshot};
-use solder_api::overview::stored;
-use solder_api::status::{BoardStatus, ClusterInfo, TaskFailure};
+use solder_api::overview::{boards, stored};
+use solder_api::status::TaskFailure;
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, Revision, hex};
 use solder_client::rpc::Condition;
@@ -50,6 +48,7 @@ use solder_service_runtime::SERVICES_PREFIX;
 use solder_services::api::singletons;
 use solder_services::api::status::down_singletons;
 
+use super::board_feed::{BoardFeed, Outages};
 #[cfg(feature = "gpio")]
 use super::devices::DeviceFeed;
 use super::service_feed::ServiceFeed;
@@ -75,6 +74,9 @@ const KEYS_EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The events that fill an open web UI.
 const EVENT_LIST: ListKind = ListKind::paced("events");
+
+/// The `boards` events, which must not wait for another browser's long list.
+const BOARDS_LIST: ListKind = ListKind::paced("boards");
 
 const STREAM_HEAD: ResponseHead<'static> = ResponseHead {
     status: status::OK,
@@ -113,14 +115,15 @@ impl ShownParts {
 /// The state of one event stream.
 struct EventStream<'a, 'x> {
     api: &'a Api,
+    caller: &'a Caller,
     exchange: &'a mut Exchange<'x>,
     stream: WatchStream,
     backpressure: Backpressure,
     key_watch: Option<KeyWatch>,
     #[cfg(feature = "gpio")]
     devices: DeviceFeed,
-    /// The board status that was last sent. `None` if the web UI does not show boards.
-    boards: Option<Rc<BoardsSnapshot>>,
+    /// `None` if the web UI does not show boards.
+    boards: Option<BoardFeed>,
     may_read_task_failures: bool,
     /// The task failures that were last sent. `None` until the first refresh.
     task_failures: Option<Vec<TaskFailure>>,
@@ -160,17 +163,17 @@ pub(super) async fn stream(
     let key_prefix = query.first("keys").map(decode_hex_key).transpose()?;
 
     start_response(caller, exchange).await?;
-    let mut events = EventStream::new(api, exchange);
+    let mut events = EventStream::new(api, caller, exchange);
     if shown.boards {
-        events.boards = Some(Rc::default());
+        events.boards = Some(BoardFeed::default());
     }
     events.may_read_task_failures = stored::may_read_task_failures(api, caller).await;
     if shown.services && singletons::authorize(api, caller).await.is_ok() {
         events.down_singletons = Some(Vec::new());
     }
-    events.send_hello(caller).await?;
+    events.send_hello().await?;
 
-    match events.run(caller, shown, key_prefix).await {
+    match events.run(shown, key_prefix).await {
         Ok(()) => {}
         // The web UI reconnects, and gets the error again if it persists.
         Err(HandlerError::Api(error)) => {
@@ -194,10 +197,15 @@ async fn start_response(caller: &Caller, exchange: &mut Exchange<'_>) -> Handler
 
 impl<'a, 'x> EventStream<'a, 'x> {
     /// Returns a stream that follows nothing yet.
-    fn new(api: &'a Api, exchange: &'a mut Exchange<'x>) -> EventStream<'a, 'x> {
+    fn new(
+        api: &'a Api,
+        caller: &'a Caller,
+        exchange: &'a mut Exchange<'x>,
+    ) -> EventStream<'a, 'x> {
         let now = Instant::now();
         EventStream {
             api,
+            caller,
             backpressure: exchange.backpressure(),
             exchange,
             stream: api.member.watch_stream(),
@@ -216,22 +224,19 @@ impl<'a, 'x> EventStream<'a, 'x> {
     }
 
     /// Sends the initial state of the selected parts, and then their changes.
-    async fn run(
-        &mut self,
-        caller: &Caller,
-        shown: ShownParts,
-        key_prefix: Option<Bytes>,
-    ) -> HandlerResult {
+    async fn run(&mut self, shown: ShownParts, key_prefix: Option<Bytes>) -> HandlerResult {
         #[cfg(feature = "gpio")]
         if shown.devices {
-            let events = build_events(self.api, self.devices.start(self.api, caller)).await?;
+            let events =
+                build_events(self.api, EVENT_LIST, self.devices.start(self.api, self.caller))
+                    .await?;
             self.send_list(&events).await?;
         }
         if shown.services {
-            self.watch_services(caller).await?;
+            self.watch_services().await?;
         }
         if let Some(prefix) = key_prefix {
-            self.watch_keys(prefix, caller).await?;
+            self.watch_keys(prefix).await?;
         }
 
         self.follow_changes().await
@@ -319,7 +324,8 @@ impl EventStream<'_, '_> {
         Ok(self.exchange.chunk(encode_event(name, json).as_bytes()).await?)
     }
 
-    async fn send_hello(&mut self, caller: &Caller) -> HandlerResult {
+    async fn send_hello(&mut self) -> HandlerResult {
+        let caller = self.caller;
         let limits = match caller {
             Caller::Trusted | Caller::Unauthenticated(_) => json!({}),
             Caller::User(user) => json!({ "access": user.login.user }),
@@ -376,10 +382,11 @@ fn encode_events(events: Vec<(&str, String)>) -> String {
 /// Produces events that may list all devices or services, within the memory for lists.
 async fn build_events(
     api: &Api,
+    kind: ListKind,
     events: impl Future<Output = ApiResult<Vec<(&'static str, String)>>>,
 ) -> ApiResult<Rc<SharedList>> {
     let build = Box::pin(async { Ok(List::new(STREAM_HEAD, encode_events(events.await?))) });
-    api.build_list(EVENT_LIST, build).await
+    api.build_list(kind, build).await
 }
 
 /// Devices, services and keys, which are watched.
@@ -397,8 +404,9 @@ impl EventStream<'_, '_> {
     }
 
     /// Sends all services, and starts watching for later changes.
-    async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
-        let prefixes = match self.api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await {
+    async fn watch_services(&mut self) -> HandlerResult {
+        let prefixes = match self.api.readable_under(self.caller, SERVICES_PREFIX.as_bytes()).await
+        {
             Ok(prefixes) => prefixes,
             Err(error) => return self.send_denied("services", &error).await,
         };
@@ -411,12 +419,12 @@ impl EventStream<'_, '_> {
         let Some(feed) = &mut self.services else { return Ok(()) };
 
         let api = self.api;
-        let events = build_events(api, async { Ok(feed.update(api).await) }).await?;
+        let events = build_events(api, EVENT_LIST, async { Ok(feed.update(api).await) }).await?;
         self.send_list(&events).await
     }
 
-    async fn watch_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {
-        let prefixes = match self.api.readable_under(caller, &prefix).await {
+    async fn watch_keys(&mut self, prefix: Bytes) -> HandlerResult {
+        let prefixes = match self.api.readable_under(self.caller, &prefix).await {
             Ok(prefixes) => prefixes,
             Err(error) => return self.send_denied("keys", &error).await,
         };
@@ -455,12 +463,15 @@ impl EventStream<'_, '_> {
         self.refresh_singletons().await?;
 
         let current = boards::snapshot(self.api).await?;
-        let previous = self.boards.replace(current.clone()).unwrap_or_default();
-        if previous == current {
-            return Ok(());
+        let outages = Outages::of(self.api, &current);
+        if self.services.as_mut().is_some_and(|feed| feed.set_boards(&current, &outages)) {
+            self.update_services().await?;
         }
 
-        self.send_text("boards", &boards_event(&previous, &current)).await
+        let Some(feed) = &mut self.boards else { return Ok(()) };
+        let update = async { Ok(feed.update(self.api, self.caller, current, outages).await) };
+        let events = build_events(self.api, BOARDS_LIST, update).await?;
+        self.send_list(&events).await
     }
 
     async fn refresh_task_failures(&mut self) -> HandlerResult {
@@ -488,22 +499,6 @@ impl EventStream<'_, '_> {
         }
         Ok(())
     }
-}
-
-/// Builds the data of a `boards` event.
-fn boards_event(previous: &BoardsSnapshot, current: &BoardsSnapshot) -> String {
-    #[derive(Serialize)]
-    struct BoardsEvent<'a> {
-        cluster: &'a ClusterInfo,
-        ids: Vec<&'a str>,
-        changed: Vec<&'a BoardStatus>,
-    }
-
-    json_text(&BoardsEvent {
-        cluster: &current.cluster,
-        ids: current.boards.iter().map(|board| board.id.as_str()).collect(),
-        changed: current.boards.iter().filter(|board| !previous.boards.contains(board)).collect(),
-    })
 }
 
 /// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted

@@ -12,6 +12,8 @@
 //!   devices    /page/device               switches an output, and waits for its board to confirm
 //!              /page/automation           validates an automation before its key is written
 //!              /page/rule                adds, edits, pauses or removes a rule or a limit
+//!   services   /page/checks               the checks of one instance
+//!              /page/services/web/drain   like `/services/web/drain`, and likewise `undrain`
 //!   backup     /page/backup               downloads a snapshot
 //!   qr         /page/qr                   encodes a QR code
 //!              /page/v3/..                any RPC, with this browser's permissions
@@ -27,6 +29,7 @@
 
 mod assets;
 mod backup;
+mod board_feed;
 mod deleted;
 #[cfg(feature = "gpio")]
 mod devices;
@@ -51,6 +54,8 @@ use solder_base::signal::Boxed;
 use solder_base::types::{Bytes, Error, from_hex, hex};
 use solder_cluster::auth::Need;
 use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
+use solder_service_runtime::InstanceId;
+use solder_services::api::{checks, rest};
 
 pub use self::server::WebUi;
 
@@ -126,6 +131,9 @@ async fn handle(
         "POST" if !has_csrf_token(api, exchange) => {
             Err(forbidden("the CSRF token is missing or out of date. Reload the web UI").into())
         }
+        "POST" if is_drain(path) => {
+            return Box::pin(rest::handle(api, caller, path, exchange)).await;
+        }
         "POST" => match calls::find(path) {
             Some(call) => return api.serve_call(call, caller, exchange).await,
             None => handle_post(api, caller, path, exchange).await,
@@ -153,6 +161,7 @@ async fn handle_get(
         "/history" => key::history(api, caller, exchange).await,
         "/onward" => Box::pin(failover::list(api, caller, exchange)).await,
         "/gone" => deleted::list(api, caller, exchange).await,
+        "/checks" => Box::pin(send_checks(api, caller, exchange)).await,
         "/backup" => Box::pin(backup::download(api, caller, exchange)).await,
         _ => overview::handle_get(api, caller, path, exchange).await,
     }
@@ -176,6 +185,20 @@ async fn handle_post(
         "/rule" => Box::pin(devices::post_edit(api, caller, exchange)).await,
         _ => Ok(text::not_found(exchange).await?),
     }
+}
+
+fn is_drain(path: &str) -> bool {
+    let action = path.strip_prefix("/services/").and_then(|rest| rest.split_once('/'));
+    matches!(action, Some((name, "drain" | "undrain")) if !name.is_empty())
+}
+
+async fn send_checks(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let query = query::parse_strict(exchange.query(), &["service", "board", "id"])?;
+    let param = |name| query.first(name).unwrap_or_default();
+
+    let id = InstanceId::new(param("service"), param("id"));
+    let checks = checks::fetch(api, caller, param("board"), &id).await?;
+    send_json(exchange, serde_json::json!({ "checks": checks })).await
 }
 
 fn forbidden(reason: &'static str) -> ApiError {

@@ -9,13 +9,16 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::yield_now;
+use serde::Serialize;
 use serde_json::json;
 use solder_api::codec::text::json_text;
+use solder_api::overview::boards::BoardsSnapshot;
 use solder_base::types::Bytes;
-use solder_service_runtime::{Entry, Listing};
+use solder_service_runtime::{Entry, Listing, dns};
 use solder_services::api::catalog;
 use solder_services::api::status::{InstanceStatus, list_under};
 
+use super::board_feed::Outages;
 use super::{Api, ApiError};
 
 /// The minimum time between two updates, each of which compares all instances.
@@ -35,12 +38,43 @@ pub(super) struct ServiceFeed {
     prefixes: Vec<Bytes>,
     /// What the web UI shows. `None` at first, and after a failure.
     sent: Option<Listing>,
+    /// The boards from which the states in `sent` follow.
+    boards: Rc<BoardsSnapshot>,
+    outages: Outages,
     next_update: Instant,
+}
+
+/// An instance in a `services` event.
+#[derive(Serialize)]
+struct InstanceItem<'a> {
+    #[serde(flatten)]
+    status: &'a InstanceStatus,
+    state: &'static str,
+    names: Vec<String>,
+    meta: &'a BTreeMap<String, String>,
 }
 
 impl ServiceFeed {
     pub(super) fn new(prefixes: Vec<Bytes>) -> ServiceFeed {
-        ServiceFeed { prefixes, sent: None, next_update: Instant::now() }
+        ServiceFeed {
+            prefixes,
+            sent: None,
+            boards: Rc::default(),
+            outages: Outages::default(),
+            next_update: Instant::now(),
+        }
+    }
+
+    /// Returns whether `update` must be called, because any instance may have another state.
+    pub(super) fn set_boards(&mut self, boards: &Rc<BoardsSnapshot>, outages: &Outages) -> bool {
+        self.boards = boards.clone();
+        if self.outages == *outages {
+            return false;
+        }
+
+        self.outages = outages.clone();
+        self.sent = None;
+        true
     }
 
     /// Waits until `update` should be called. Cancel-safe.
@@ -64,20 +98,35 @@ impl ServiceFeed {
             }
         };
 
+        let encode = |entry: &Entry| self.encode(api, entry);
         let events = match previous {
             Some(previous) => {
-                change_events(&differences(&previous.entries, &current.entries).await)
+                change_events(&differences(&previous.entries, &current.entries, &encode).await)
             }
-            None => initial_events(&differences(&[], &current.entries).await),
+            None => initial_events(&differences(&[], &current.entries, &encode).await),
         };
         self.sent = Some(current);
         self.next_update = Instant::now() + UPDATE_INTERVAL;
         events.into_iter().map(|data| ("services", data)).collect()
     }
+
+    fn encode(&self, api: &Api, entry: &Entry) -> String {
+        let status = InstanceStatus::probed(entry, catalog(api));
+        json_text(&InstanceItem {
+            status: &status,
+            state: status.state(&self.boards.boards).name(),
+            names: dns::names_of(entry),
+            meta: &entry.instance.meta,
+        })
+    }
 }
 
 /// Returns the JSON of each instance that was added, changed or removed.
-async fn differences(mut previous: &[Rc<Entry>], mut current: &[Rc<Entry>]) -> Vec<String> {
+async fn differences(
+    mut previous: &[Rc<Entry>],
+    mut current: &[Rc<Entry>],
+    encode: &dyn Fn(&Entry) -> String,
+) -> Vec<String> {
     // The catalog keeps its unchanged entries, in the same order.
     while let ([old, other_old @ ..], [new, other_new @ ..]) = (previous, current)
         && Rc::ptr_eq(old, new)
@@ -101,7 +150,7 @@ async fn differences(mut previous: &[Rc<Entry>], mut current: &[Rc<Entry>]) -> V
         if before
             .is_none_or(|before| !Rc::ptr_eq(before, entry) && before.instance != entry.instance)
         {
-            items.push(json_text(&InstanceStatus::of(entry)));
+            items.push(encode(entry));
             if items.len().is_multiple_of(ITEMS_PER_POLL) {
                 yield_now().await;
             }

@@ -49,23 +49,56 @@ fn cluster_is_shown_as_healthy_only_without_problems() {
     browser.assert_no_errors();
 }
 
-/// Next to a problem, "1 board may fail" would read like a prediction.
+/// Waits until the Boards section shows the first line of `solder status`, and returns that line.
+#[track_caller]
+fn wait_for_same_headline(browser: &mut Browser, server: &Server, part: &str) -> String {
+    wait::until_ok(wait::TIMEOUT, || {
+        let status = server.cli().run("status").stdout;
+        let shown = browser.text(HEADLINE);
+        if shown.contains(part) && status.lines().next() == Some(&shown) {
+            return Ok(shown);
+        }
+        Err(format!("the web UI shows {shown:?}, and the command prints {status}"))
+    })
+}
+
 #[test]
 #[ignore = "needs chromium"]
-fn failed_device_replaces_the_fault_tolerance_in_the_headline() {
+fn headline_is_that_of_solder_status() {
     let mut browser = Browser::start();
-    let cluster = Cluster::with_voters(3);
-    let server = cluster.server(0);
-    browser.open(server, "boards");
-    browser.wait_for_text(HEADLINE, "Healthy: 1 board may fail");
+    let mut cluster = Cluster::with_voters(3);
+    browser.open(cluster.server(0), "boards");
+    let healthy = wait_for_same_headline(&mut browser, cluster.server(0), "Healthy");
+    assert_eq!(healthy, "Healthy: 3 boards, tolerates 1 failure");
+    assert_eq!(browser.text(&format!("{STATUS_LINE} a")), healthy);
 
-    add_failed_hall_blinds(server);
+    add_failed_hall_blinds(cluster.server(0));
+    let failed = wait_for_same_headline(&mut browser, cluster.server(0), "device failed");
+    golden::assert_message("device failed", &failed);
+    let link = format!("{STATUS_LINE} a[href='#home']");
+    assert_eq!(browser.text(&link), "Blinds (Hall): Device failed");
 
-    // "3 of 3" counts the boards that are online.
-    golden::assert_message("headline", &browser.wait_for_text(HEADLINE, "attention: 3 of 3"));
-    browser.wait_until(&format!("{}.startsWith('Blinds on hall failed')", text_of(STATUS_LINE)));
-    assert!(!browser.text("body").contains("may fail"));
-    golden::assert_message("summary", overview(server)["summary"].as_str().unwrap());
+    cluster.kill("m2");
+    wait_for_same_headline(&mut browser, cluster.server(0), "no failover");
+    cluster.kill("m1");
+    wait_for_same_headline(&mut browser, cluster.server(0), "No quorum");
+    browser.assert_no_errors();
+}
+
+/// No device, service or board lists this problem, so only the whole status reveals it.
+#[test]
+#[ignore = "needs chromium"]
+fn unusable_key_needs_attention_as_in_solder_status() {
+    let mut browser = Browser::start();
+    let server = start_kitchen();
+    browser.open(&server, "boards");
+    browser.wait_for_text(HEADLINE, "Healthy");
+
+    put(&server, "devices/kitchen/GPIO17/label", &"x".repeat(20_000));
+
+    browser.wait_for_text(HEADLINE, "Needs attention");
+    browser.wait_for_text("main .condition", "devices/kitchen/GPIO17/label");
+    assert_eq!(overview(&server)["isHealthy"], false);
     browser.assert_no_errors();
 }
 
@@ -81,7 +114,7 @@ fn failed_task_is_shown_with_its_error_and_board() {
 
     browser.open(&server, "boards");
 
-    browser.wait_for_text("body", "1 task failed");
+    browser.wait_for_text("body", "Task failed (on hall)");
     golden::assert_message("condition", &browser.text(".condition[data-code=task-failed]"));
 }
 

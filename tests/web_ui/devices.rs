@@ -9,12 +9,13 @@
 //! device's state is in the key `devices/BOARD/NAME`, and a command for it is in
 //! `devices/BOARD/NAME/set`. With an empty section name, `browser.open` shows Home here.
 
+use serde_json::json;
 use test_support::{Server, assert_contains, golden, wait};
 
 use super::browser::{Browser, Key, element, elements};
 use super::fixtures::{
     KITCHEN_LAMP, add_failed_hall_blinds, add_hall_outputs, delete, fail_hall_lamp, get,
-    list_devices, put, start_kitchen, wait_for_value,
+    list_devices, put, start_as_kitchen, start_kitchen, thermometer_config, wait_for_value,
 };
 
 const HALL_LAMP: &str = "[role=switch][aria-label='Lamp, Hall']";
@@ -154,4 +155,74 @@ fn device_with_a_failed_program_is_shown_as_failed_although_its_state_is_known()
     let status = server.cli().run("status").stdout;
     assert_contains(&status, "hall/blinds");
     assert_contains(&status, "no motor");
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn rule_named_rest_is_the_cause_in_the_row_and_in_the_history() {
+    let mut browser = Browser::start();
+    let server = start_kitchen();
+    put(&server, "devices/kitchen/GPIO17/rule/rest", "on while kitchen/GPIO27 off");
+
+    browser.open(&server, "");
+    browser.wait_for_text(".row[data-appearance=on]", "by rule rest");
+
+    browser.click("[data-id='kitchen/GPIO17 details']");
+    browser.wait_for_text("dialog .changes", "by rule rest");
+    browser.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn causes_that_released_versions_store_are_described() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    add_hall_outputs(&server, &["fan", "lamp"]);
+    browser.open(&server, "");
+    let subtitle = element("[data-id='hall/lamp details'] .subtitle");
+
+    for (by, expected) in [
+        ("wire from hall/fan", "On, by Fan"),
+        ("threshold on shed/temp", "On, by shed/temp"),
+        ("interlock with fan", "On, because Fan turned on"),
+        ("rule longest-on", "On, at its longest-on limit"),
+        ("rule failsafe", "On, because hall was cut off"),
+        ("access phone", "On, by phone"),
+        ("user root", "On, by root"),
+        ("the start of its board", "On"),
+        ("timer", "On, by timer"),
+    ] {
+        let info = json!({"state": "on", "direction": "output", "line": "GPIO17", "by": by});
+        put(&server, "devices/hall/lamp/info", &info.to_string());
+        browser.wait_until(&format!("{subtitle}.innerText === {expected:?}"));
+    }
+}
+
+/// JavaScript's `toFixed` makes 21.4 of this value.
+#[test]
+#[ignore = "needs chromium"]
+fn reading_is_rounded_as_on_the_command_line() {
+    let mut browser = Browser::start();
+    let server = Server::new();
+    let config = thermometer_config(&server, "room", "21.45");
+    let server = start_as_kitchen(server.config(&config));
+
+    browser.open(&server, "");
+
+    browser.wait_for_text(".sensor .number", "21.5");
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn empty_page_shows_one_command_that_works_without_the_package() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    browser.open(&server, "");
+
+    let command = browser.text(".welcome .copy code");
+    let arguments = command.strip_prefix("solder ").expect("a plain solder command");
+    assert_eq!(server.cli().run(arguments).stdout, "OK\n");
+
+    browser.go_to("keys");
+    browser.wait_for_text(".tree .value", "hello");
 }

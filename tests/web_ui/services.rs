@@ -6,10 +6,14 @@
 //! board at a time.
 
 use serde_json::json;
-use test_support::Server;
+use test_support::{Cluster, Server};
 
 use super::browser::{Browser, TINY_PHONE, elements};
-use super::fixtures::{delete, put, send};
+use super::client::WebUiClient;
+use super::fixtures::{MARKUP, delete, enable_auth, put, send};
+use super::login::{create_token, log_in};
+
+const DRAIN_BUTTON: &str = "[data-id='drain web/kitchen/web']";
 
 /// Waits until there is one row of an instance for each text, and each row contains its text.
 /// Line breaks in a row count as spaces.
@@ -60,4 +64,114 @@ fn each_instance_shows_its_address_tags_and_health() {
     put(&server, "singleton/.boards/dns.service/kitchen", "it failed");
     browser.wait_for_text("[data-code=singleton-down]", "it failed");
     browser.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn names_can_be_copied_and_searched() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    put(&server, "services/my_db/nas", "127.0.0.2:81");
+    put(&server, "services/web/nas", "127.0.0.2:82");
+    browser.open(&server, "services");
+
+    let names = format!("{}.map(name => name.innerText).join()", elements(".names code"));
+    let of_web = "web.local,web.solder.internal";
+    browser.wait_until(&format!("{names} === 'my-db.local,my-db.solder.internal,{of_web}'"));
+
+    browser.eval("navigator.clipboard.writeText = async text => { window.copied = text }");
+    browser.click(".names button");
+    assert_eq!(browser.eval("window.copied"), "my-db.local");
+
+    browser.focus("main input[type=search]");
+    browser.call("Input.insertText", json!({"text": "web.local"}));
+    browser.wait_until(&format!("{names} === '{of_web}'"));
+    browser.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn instance_on_another_board_shows_its_check_and_metadata_until_that_board_fails() {
+    let mut browser = Browser::start();
+    let mut cluster = Cluster::with_voters(3);
+    let definition =
+        json!({"port": 81, "check": "heartbeat", "interval": "1h", "meta": {"note": MARKUP}});
+    let response = send(cluster.server("m2"), "PUT", "/services/web", &definition.to_string());
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(send(cluster.server("m2"), "PUT", "/services/web/pass", "").status, 200);
+
+    browser.open(cluster.server("m0"), "services");
+    wait_for_rows(&mut browser, &["Healthy on m2"]);
+    browser.click("[data-id='details web/m2/web']");
+    browser.wait_for_text("dialog", "Heartbeat\npassing");
+    browser.wait_for_text("dialog", &format!("note\n{MARKUP}"));
+
+    cluster.kill("m2");
+    wait_for_rows(&mut browser, &["m2 is offline"]);
+    browser.wait_for_text("#status a[href='#services']", "Service down (web on m2)");
+    browser.assert_no_errors();
+}
+
+/// Starts the board `kitchen`, with the instances `web` and `web-2` of the service `web`.
+fn start_with_two_instances() -> Server {
+    let server = Server::new().args("--name=kitchen --bcrypt-cost=4").started();
+    for definition in ["port=81&check=off", "port=82&check=off&id=web-2"] {
+        assert_eq!(send(&server, "PUT", "/services/web", definition).status, 200);
+    }
+    server
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn button_drains_and_undrains_one_instance() {
+    let mut browser = Browser::start();
+    let server = start_with_two_instances();
+    browser.open(&server, "services");
+    wait_for_rows(&mut browser, &["Healthy", "Healthy"]);
+
+    browser.click(DRAIN_BUTTON);
+    wait_for_rows(&mut browser, &["Drained", "Healthy"]);
+    let drains = send(&server, "GET", "/drains", "").ok_json();
+    assert_eq!(drains, json!([{"board": "kitchen", "id": "web", "reason": ""}]));
+
+    browser.click(DRAIN_BUTTON);
+    wait_for_rows(&mut browser, &["Healthy", "Healthy"]);
+
+    // The button cannot end the drain of a whole board, and says how to do that.
+    assert_eq!(send(&server, "PUT", "/drains/kitchen", "").status, 200);
+    browser.wait_for_text(DRAIN_BUTTON, "Undrain");
+    browser.click(DRAIN_BUTTON);
+    browser.wait_for_text("#toast", "solder service undrain --board kitchen");
+    browser.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn read_only_token_cannot_drain() {
+    let mut browser = Browser::start();
+    let server = start_with_two_instances();
+    let viewer = create_token(&server, json!({"name": "viewer", "readOnly": true}));
+    enable_auth(&server);
+    browser.open(&server, "");
+    log_in(&mut browser, &server, "viewer", &viewer);
+
+    browser.go_to("services");
+    browser.wait_for_count("[data-id^='details web']", 2);
+    assert_eq!(browser.count(DRAIN_BUTTON), 0);
+
+    let status = browser.eval(
+        "import('/page/server.js')
+            .then(({ apiAction }) => apiAction('services/web/drain'))
+            .catch(error => error.status)",
+    );
+    assert_eq!(status, 403);
+}
+
+#[test]
+fn drain_needs_the_csrf_token() {
+    let server = start_with_two_instances();
+    let path = "/page/services/web/drain";
+
+    assert_eq!(WebUiClient::without_headers(&server).post(path, &json!("")).status, 403);
+    assert_eq!(WebUiClient::open(&server).post(path, &json!("")).status, 200);
 }

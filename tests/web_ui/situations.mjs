@@ -166,7 +166,7 @@ async function situations() {
   await kill("kitchen");
   startWithDevices("kitchen");
   for (const name of ["hall", "shed"]) startWithDevices(name, `--discovery=${invitation}`);
-  await look("no-names", "home", ", 1 may fail");
+  await look("no-names", "home", "tolerates 1 failure");
   const labels = { "kitchen/ceiling": ["Ceiling light", "Kitchen", "ceiling", true], "kitchen/blinds": ["Blinds", "Kitchen", "blinds"], "hall/lamp": ["Hall light", "Hall", "lamp", true], "hall/motion": ["Motion", "Hall", "motion"], "shed/pump": ["Garden pump", "Garden", "pump", true], "shed/temperature": ["Outside", "Garden"] };
   for (const [id, [name, room, picture, favourite]] of Object.entries(labels)) run("put", `devices/${id}/label`, JSON.stringify({ name, room, picture, favourite }));
   run("gpio", "wire", "hall/motion", "kitchen/ceiling", "--toggle");
@@ -177,15 +177,15 @@ async function situations() {
   await look("all-well", "home", "by Motion");
   await measure(views[0]);
   await look("changes", "home", "Name and room", click("kitchen/ceiling details"));
-  await look("boards", "boards", "Healthy: 1 board may fail");
+  await look("boards", "boards", "Healthy: 3 boards, tolerates 1 failure");
   await look("key", "keys", "Restore", async (page) => (await page.waitForSelector("::-p-text(heating)")).click());
   await kill("shed");
   run("gpio", "set", "--when-back", "shed/pump", "on");
   await look("shed-off", "home", "when shed is back");
   await kill("hall");
-  await look("majority-lost", "home", "No quorum: 1 of 3 voters online");
+  await look("majority-lost", "home", "No quorum: 1 of 3 boards online");
   for (const name of ["hall", "shed"]) startWithDevices(name);
-  await shows(views[0].page, ", 1 may fail");
+  await shows(views[0].page, "tolerates 1 failure");
   fs.writeFileSync(`${work}/blinds`, "echo no answer on /dev/ttyUSB0 >&2; exit 1");
   assert.throws(() => run("gpio", "set", "kitchen/blinds", "on"));
   run("service", "add", "photos", "--port=9", "--interval=1s");
@@ -195,7 +195,7 @@ async function situations() {
   await look("own-board-off", "home", "Continue on");
   // The other boards were restarted after the page was opened, so its first codes are worthless.
   for (const { page } of views) await page.click(".failover");
-  await look("continued", "home", "kitchen offline, no failover");
+  await look("continued", "home", "Board offline (kitchen)");
 }
 
 assert.equal(shell("ip -o address"), "", "this needs a network of its own: run it with `unshare --net --mount`");

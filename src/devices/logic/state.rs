@@ -253,7 +253,6 @@ impl DeviceState {
     }
 
     /// Rounds a state of this device for display: `23.333333` becomes `23.3`, and `0.004` stays.
-    /// The web UI's `formatNumber` rounds in the same way.
     pub fn rounded(&self, state: &str) -> String {
         let digits = state.trim_end_matches('%');
         let percent = &state[digits.len()..];

@@ -4,13 +4,15 @@
 //!   rest        /services, /drains, /singletons and /prometheus, each in its own module
 //!   self_info   /self
 //!   consul      /v1, Consul's discovery API
+//!   checks      the checks of an instance on any board, for the web UI
 //!   status      their part of the cluster's status
 //! ```
 
+pub mod checks;
 mod consul;
 mod drains;
 mod prometheus;
-mod rest;
+pub mod rest;
 mod self_info;
 mod service_description;
 mod services;

@@ -55,7 +55,7 @@ impl<'p> CatalogRequest<'p> {
 }
 
 /// Handles a request. `path` is the whole path.
-pub(crate) async fn handle(
+pub async fn handle(
     api: &Api,
     caller: &Caller,
     path: &str,

@@ -13,8 +13,8 @@ use solder_base::signal::within;
 
 use super::probe::{ForbiddenHost, resolve};
 use super::{
-    CatalogBudget, CheckDefinition, Definition, DefinitionError, Instance, InstanceId, Probe,
-    Service, ServiceSettings, ServicesFileError, Status,
+    CatalogBudget, CheckDefinition, CheckState, Definition, DefinitionError, Instance, InstanceId,
+    Probe, Service, ServiceSettings, ServicesFileError, Status,
 };
 
 /// How long a registration waits for the host names in its checks.
@@ -179,6 +179,12 @@ impl ServicesHandle {
     /// their checks are listed, with the latest output.
     pub(super) async fn local(&self, is_wanted: InstanceFilter) -> Vec<(InstanceId, Instance)> {
         self.call(|reply| Operation::List(is_wanted, reply)).await.unwrap_or_default()
+    }
+
+    /// Returns all checks of one of this board's instances, with their latest output.
+    pub async fn checks(&self, id: InstanceId) -> Vec<CheckState> {
+        let found = self.local(Box::new(move |local| *local == id)).await.pop();
+        found.map(|(_, instance)| instance.checks).unwrap_or_default()
     }
 
     /// Returns the instance that a request about `id` would affect.

@@ -104,6 +104,7 @@ impl ServiceTasks {
         let &Server { member, settings, executor, mdns } = server;
         let cluster = Cluster::new(member);
         let (handle, requests) = ServicesHandle::new();
+        crate::api::checks::serve(member, handle.clone());
         // The agent updates the names of the healthy services, and the mDNS task announces them.
         let names = Rc::new(HealthyNames::default());
 

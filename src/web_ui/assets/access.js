@@ -4,14 +4,14 @@ import { bidi, buttonRow, copyBlock, el, elementCache, errorLine, errorText, ico
 import { plural } from "./format.js";
 import { selectInput } from "./forms.js";
 import { apiPost, session } from "./server.js";
-import { allBoards, hasQuorum, model } from "./state.js";
+import { acceptsWrites, allBoards, model } from "./state.js";
 
 const DAY_S = 86400;
 
 export const canAdminister = () => !model.disconnectedAt && !session.limits.readOnly && !session.limits.prefix && session.allowed?.admin !== false;
 
 /** Creating an invitation is a write, so it needs a quorum. A demo cluster accepts no new boards. */
-export const canAddBoard = () => canAdminister() && hasQuorum() && typeof model.cluster.demo !== "string";
+export const canAddBoard = () => canAdminister() && acceptsWrites() && typeof model.cluster.demo !== "string";
 
 export async function openAddBoard() {
   const existing = allBoards().map(({ id }) => id);

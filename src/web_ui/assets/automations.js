@@ -39,7 +39,7 @@ function describeProgress(output, { source, fields }) {
   // An override ends at the rule's next change. With any other note, that change would not switch
   // the output.
   const { wants, until, note } = progress;
-  if (note && !(until && note.startsWith("overridden"))) return `Now: ${note}`;
+  if (note && !(until && output.overriddenRules?.includes(source))) return `Now: ${note}`;
   if (!until) return wants && `Now: wants ${wants}`;
 
   const when = describeUntil(fields.base[0] ?? fields.conditions[0], until);

@@ -4,10 +4,11 @@ import { adminPanel, canAddBoard, openAddBoard } from "./access.js";
 import { conditionTitle, conditionView, taskFailureView } from "./conditions.js";
 import { bidi, buttonRow, el, elementCache, errorLine, icon, isolate, joinNodes, nameList, openDialog, prose, sectionIntro, showError, syncChildren } from "./dom.js";
 import { failoverTargets } from "./failover.js";
-import { capitalize, formatTimestamp, plural } from "./format.js";
+import { capitalize, formatTimestamp } from "./format.js";
+import { clusterConditions } from "./problems.js";
 import { listFilter } from "./search.js";
 import { writeKey } from "./server.js";
-import { allBoards, allDevices, boardNames, clusterConditions, hasQuorum, model, quorum, verdict } from "./state.js";
+import { allBoards, allDevices, model } from "./state.js";
 
 const ROLE_DESCRIPTIONS = {
   leader: "Leader: holds all data and orders all writes",
@@ -25,8 +26,8 @@ const BOARDS_LISTED_MAX = 5;
 
 /** One bar for each voter, in two groups: the voters that a quorum needs, and the spare voters. */
 function quorumBars() {
-  const { voters, online, needed, spare } = quorum();
-  if (voters < 2 || model.disconnectedAt) return null;
+  const { voters, online, needed, spare } = model.status.headline.quorum;
+  if (!(voters > 1) || model.disconnectedAt) return null;
   const group = (from, to, text) => {
     const state = (index) => (index < online ? "good" : to === needed ? "missing" : "offline");
     const bars = Array.from({ length: to - from }, (_, index) => el("i", { "data-state": state(from + index) }));
@@ -37,24 +38,12 @@ function quorumBars() {
   return el("ol", { class: "quorum" }, group(0, needed, `Quorum: ${needed}`), voters > needed && group(needed, voters, `Spare: ${Math.max(spare, 0)}`));
 }
 
-const onlineBoardCount = () => boardNames("good").length + boardNames("warning").length;
-
 /** Returns the title and the text of the section's summary. */
 function toleranceSummary() {
-  const all = allBoards();
-  const { voters, needed, spare, online } = quorum();
-  const rule = `A quorum needs ${needed} of ${plural(voters, "voter")}.`;
   if (model.disconnectedAt) return ["Cluster status unknown", "This list may be out of date. Open another board’s web UI for the current status."];
-  if (!hasQuorum() && all.length > 1) return ["Writes are blocked", `${rule} Writes resume automatically when the quorum is back.`];
-  const titled = (tolerance, text) => [[`${verdict()}: `, tolerance], text];
-  if (all.length === 1) return titled("no other board has a copy of the data", "Add a second board to keep a copy. With three boards, the cluster keeps working if one fails.");
-  if (spare && verdict() === "Healthy") return titled(`${plural(spare, "board")} may fail`, `${rule} Every board holds all data.`);
-  // After "Needs attention", "may fail" would read like a prediction.
-  if (spare) return titled(`${onlineBoardCount()} of ${all.length} boards online`, `${rule} Writes continue if ${plural(spare, "more voter")} ${spare === 1 ? "fails" : "fail"}.`);
-  if (online < voters) return titled("writes stop if another voter fails", rule);
-  if (all.length > 2) return titled("no failover yet", `${rule} A voter counts only while it is current.`);
-  const names = all.filter(({ role }) => role !== "learner").map(({ name }) => name);
-  return titled(bidi`writes stop if ${nameList(names, " or ")} fails`, "Both boards hold all data. Add a third board for failover. Any always-on machine can be the third voter.");
+  const { text, advice, quorum } = model.status.headline;
+  const rule = quorum.voters > 1 && `A quorum needs ${quorum.needed} of ${quorum.voters} voters. `;
+  return [text, [rule, advice && prose(`${advice}.`)]];
 }
 
 function openBoardDialog(board) {
@@ -139,7 +128,7 @@ export const boardsSection = {
     const intro = () => sectionIntro(...toleranceSummary(), quorumBars(), canAddBoard() && addButton());
     syncChildren(
       this.intro,
-      this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), verdict(), onlineBoardCount(), model.disconnectedAt, canAddBoard()], intro),
+      this.cached("intro", [all.length, model.status.headline, model.disconnectedAt, canAddBoard()], intro),
       clusterConditions().map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
       model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
       typeof demo === "string" && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),

@@ -40,9 +40,9 @@ function conditionBox(code, severity, title, details, advice, collapsed) {
   return el("div", { class: "condition", "data-code": code, "data-severity": severity }, icon(severity), heading, details && el("p", {}, details), advice && el("p", {}, advice), collapsed);
 }
 
-export function conditionView({ code, severity, subject, details, fix }) {
+export function conditionView({ code, severity, subject, details, fix, namesSubject = false }) {
   const collapsed = fix && details.length > DETAILS_CHARS_MAX && collapsedDetails(`${code} ${subject}`, asSentence(details));
-  return conditionBox(code, severity, conditionTitle(code), !collapsed && asSentence(details), fix && asSentence(fix), collapsed);
+  return conditionBox(code, severity, [conditionTitle(code), namesSubject && bidi` (${subject})`], !collapsed && asSentence(details), fix && asSentence(fix), collapsed);
 }
 
 /** A failed `solder render` or mirror. Any client can write the message, so backticks in it do not mark commands. */

@@ -1,7 +1,7 @@
 // Renders one device as a tile, a row or a dialog's control, and sends its commands.
 
 import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, plainText, setAttr } from "./dom.js";
-import { capitalize, formatNumber, formatTimestamp } from "./format.js";
+import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { hasSparkline, sparkline } from "./history.js";
 import { describeHold } from "./priorities.js";
 import { deviceProblems } from "./problems.js";
@@ -38,20 +38,20 @@ function deviceStatus(device) {
   const label = stateLabel(device);
   const at = since && formatTimestamp(since);
   const labelSince = at ? `${label} since ${at}` : label;
-  if (device.health === "failed") return [isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reason}`];
+  if (device.hasFailed) return [isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reason}`];
   if (isQueued(device) && isOutdated(device)) return [isKnown && `${labelSince}. `, bidi`Switches to ${wanted.level} when ${board} is back online`];
   if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${wanted.why}`;
   if (isOutdated(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
   if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} ${isOffline(board) ? "is offline" : "has not reported"}`;
   if (reason) return bidi`${label}. ${capitalize(reason)}`;
   if (device.throttled) return `${label}. Throttled: it changes too often`;
-  const change = joinNodes([labelSince, describeCause(device.by, board)], ", ");
+  const change = joinNodes([labelSince, describeCause(device.cause, board)], ", ");
   return joinNodes([change, describeHold(device)], ". ");
 }
 
 /** The value of `data-appearance`, which selects the device's colours. */
 export function appearance(device) {
-  if (device.health === "failed") return "failed";
+  if (device.hasFailed) return "failed";
   if (isOutdated(device)) return "outdated";
   if (isAlerting(device)) return "alert";
   return device.isOn && usesPower(device) ? "on" : "off";
@@ -103,7 +103,7 @@ function deviceControl(device, className, picture) {
   if (device.momentary) return isOutdated(device) ? null : commandButton(device, "Pulse", "pulse");
   // Unlike `off keep`, a plain `off` leaves the alarm armed.
   if (isAlerting(device)) return commandButton(device, "Acknowledge", "off");
-  if (device.health === "failed" || !device.isKnown) {
+  if (device.hasFailed || !device.isKnown) {
     if (device.wanted) return commandButton(device, "Retry", device.wanted.level);
     return el("span", { class: "buttons" }, commandButton(device, "Off", "off"), commandButton(device, "On", "on"));
   }
@@ -160,7 +160,7 @@ export function deviceTile(device, openDetails) {
 
 export function deviceRow(device, openDetails) {
   if (device.kind === "sensor" && device.isKnown) {
-    const value = el("span", { class: "number" }, isolate(formatNumber(device.state, device)), el("small", {}, bidi` ${device.unit}`));
+    const value = el("span", { class: "number" }, isolate(withMinus(device.rounded)), el("small", {}, bidi` ${device.unit}`));
     const trend = isOutdated(device) || device.throttled ? statusSpan(device) : sparkline(device);
     return el("li", { class: "row sensor", "data-appearance": appearance(device) }, detailsButton(device, openDetails, trend, value));
   }

@@ -177,7 +177,7 @@ function copyText(element) {
 }
 
 /** A command within a sentence. A tap copies it. */
-function copyableCode(text) {
+export function copyableCode(text) {
   const code = inlineCode(text);
   const onclick = async () => (await copyText(code)) && button.lastChild.replaceWith(icon("good"));
   const button = el("button", { class: "command", title: "Copy", "aria-label": `Copy ${text}`, onclick }, code, icon("copy"));

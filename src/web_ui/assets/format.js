@@ -42,26 +42,3 @@ export function formatTimestamp(at) {
 
 /** Replaces a hyphen with a typographic minus sign. */
 export const withMinus = (text) => text.replace("-", "−");
-
-/** Rounding keeps this many digits, so that a small value does not become zero. */
-const SIGNIFICANT_DIGITS = 3;
-
-/** How many decimals show the first `digits` digits of a value. */
-const decimalsToShow = (value, digits) => (value ? digits - 1 - Math.floor(Math.log10(Math.abs(value))) : 0);
-
-/** A meter in m³ still shows litres, and a set point shows what a person has entered. */
-function decimalsMin({ number, counter }) {
-  if (number && number.max_age_ms === undefined) return Math.max(3, decimalsToShow(number.step, 1));
-  return counter ? 3 : 1;
-}
-
-/** Rounds a device's value for display, as `DeviceState::rounded` does: `23.333333` becomes `23.3`, and `0.004` stays. */
-export function roundValue(value, device = {}) {
-  const text = String(value);
-  const fraction = /^-?\d+\.(\d+)$/.exec(text)?.[1] ?? "";
-  const decimals = Math.max(decimalsMin(device), decimalsToShow(Number(text), SIGNIFICANT_DIGITS));
-  // `toFixed` accepts at most 100 decimals.
-  return fraction.length > decimals ? String(Number(Number(text).toFixed(Math.min(decimals, 100)))) : text;
-}
-
-export const formatNumber = (value, device) => withMinus(roundValue(value, device));

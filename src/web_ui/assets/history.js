@@ -1,7 +1,7 @@
 // Device history, which each device's own board stores: sparklines, a sensor's day or week, and recent changes.
 
 import { bidi, el, errorText, isolate, mutedLine, setAttr, setContent, statusLine, svgEl } from "./dom.js";
-import { capitalize, formatDay, formatNumber, formatTime, formatTimestamp } from "./format.js";
+import { capitalize, formatDay, formatTime, formatTimestamp, withMinus } from "./format.js";
 import { linePlot, scalePoints, valueRange } from "./plot.js";
 import { apiGet } from "./server.js";
 import { describeCause, isOutdated, model, stateLabel } from "./state.js";
@@ -19,9 +19,8 @@ export function onHistoryLoaded(listener) {
 const withDates = (points) => points.map(([at, ...values]) => [new Date(at * 1000), ...values]);
 
 async function fetchHistory(device, hours) {
-  const { measured, changes, events } = await apiGet("past", { device: device.id, hours });
-  // Boards before version 0.4.0 send no events.
-  return { measured: withDates(measured), events: events || changes.map(([at_s, state, by]) => ({ at_s, state, by })) };
+  const { measured, events } = await apiGet("past", { device: device.id, hours, shown: true });
+  return { measured: withDates(measured), events };
 }
 
 /** Sparklines are fetched one at a time, to limit the load on a small board. */
@@ -46,7 +45,7 @@ export const hasSparkline = ({ id }) => Boolean(sparklinePoints.get(id)?.length)
 function recentPoints(device, measured, hours) {
   const [from, value] = [Date.now() - hours * 3600000, parseFloat(device.state)];
   const points = measured.filter(([at]) => at >= from);
-  return isOutdated(device) || !Number.isFinite(value) ? points : [...points, [new Date(), value, value, value]];
+  return isOutdated(device) || !Number.isFinite(value) ? points : [...points, [new Date(), value, value, value, Array(3).fill(device.rounded)]];
 }
 
 /** The last 24 hours as a small line without axes. */
@@ -73,7 +72,7 @@ function sensorHistory(device, measured) {
     const lowest = points.reduce((best, point) => (point[2] < best[2] ? point : best));
     const highest = points.reduce((best, point) => (point[3] > best[3] ? point : best));
     const fact = (name, value, time) => el("div", {}, el("dt", {}, name), el("dd", {}, bidi`${value} ${device.unit}`), el("dd", { class: "muted" }, time));
-    const [low, high, now] = [lowest[2], highest[3], device.state].map((value) => formatNumber(value, device));
+    const [low, high, now] = [lowest[4][1], highest[4][2], device.rounded].map(withMinus);
     const label = `${device.name}, last ${isWeek ? "week" : "24 hours"}: lowest ${low}, highest ${high}, now ${now} ${device.unit}`;
     const facts = [fact("Lowest", low, formatTimestamp(lowest[0])), fact("Now", now, isOutdated(device) ? "last known" : formatTime(new Date())), fact("Highest", high, formatTimestamp(highest[0]))];
     setContent(body, el("dl", { class: "facts" }, facts), linePlot(points, device.unit, isWeek, label));
@@ -93,15 +92,15 @@ const REFRESH_MS = 1000;
 /** The board records an unknown condition only after five seconds, so a list is loaded again this long after a change. */
 const SETTLE_MS = 6000;
 
-function eventLabel(device, { state, wanted_by }) {
+function eventLabel(device, { state, rounded, wanted_by }) {
   if (wanted_by) return "Held off";
   if (state === "unknown") return device.virtual ? "Unknown" : "Failed";
-  return device.number ? bidi`${formatNumber(state, device)} ${device.unit || ""}` : stateLabel({ ...device, state });
+  return device.number ? bidi`${withMinus(rounded)} ${device.unit || ""}` : stateLabel({ ...device, state, rounded });
 }
 
-function eventCause(device, { state, by, detail, wanted_by }) {
+function eventCause(device, { state, by, cause, detail, wanted_by }) {
   if (state === "unknown") return el("span", { class: "error" }, isolate(capitalize(by)));
-  return el("span", { class: "muted" }, describeCause(by, device.board), detail && bidi` (${detail})`, wanted_by && wanted_by !== by && bidi`, although ${wanted_by} wanted on`);
+  return el("span", { class: "muted" }, describeCause(cause, device.board), detail && bidi` (${detail})`, wanted_by && wanted_by !== by && bidi`, although ${wanted_by} wanted on`);
 }
 
 /** The items of a list, newest first, with a heading for each day. */

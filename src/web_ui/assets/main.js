@@ -5,14 +5,14 @@ import { conditionAdvice } from "./conditions.js";
 import { onCommandChange } from "./device.js";
 import { bidi, buttonRow, el, errorText, icon, isolate, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, submitForm, textInput } from "./dom.js";
 import { failoverTargets, findReachableTarget, refreshFailoverTargets } from "./failover.js";
-import { formatTime, plural } from "./format.js";
+import { formatTime } from "./format.js";
 import { onHistoryLoaded } from "./history.js";
 import { homeSection } from "./home.js";
 import { keysSection } from "./keys.js";
-import { problemParts } from "./problems.js";
+import { statusParts } from "./problems.js";
 import { apiPost, session, subscribe, unsubscribe } from "./server.js";
 import { servicesSection } from "./services.js";
-import { allBoards, allDevices, applyEvent, boardNames, downServiceNames, findCondition, hasQuorum, isAlerting, model, problemSection, quorum, verdict } from "./state.js";
+import { allBoards, applyEvent, findCondition, model } from "./state.js";
 
 const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
 
@@ -47,36 +47,6 @@ function parseRoute() {
   return isUsable ? [name, argument] : [Object.keys(SECTIONS).find(isAllowed), ""];
 }
 
-/** The parts of the status line, most severe first. Each has a severity, a text and the section that it links to. */
-function statusParts() {
-  const count = allBoards().length;
-  const offline = boardNames("away");
-  const { spare } = quorum();
-  const failed = allDevices().filter(({ health }) => health === "failed").map(({ name, board }) => bidi`${name} on ${board}`);
-  const alerts = allDevices().filter(isAlerting).map(({ name }) => name);
-  const down = downServiceNames().length;
-  const tasks = model.taskFailures.length;
-  // Next to a problem, "may fail" would read like a prediction.
-  const spareText = verdict() === "Healthy" ? `${spare} may fail` : `tolerates ${plural(spare, "failure")}`;
-  const tolerance = spare > 0 ? spareText : "no failover";
-  const parts = [
-    !hasQuorum() && ["error", "No quorum. Writes are blocked", "boards"],
-    alerts.length && ["error", alerts.length > 3 ? plural(alerts.length, "alert") : bidi`Alert: ${nameList(alerts)}`, "home"],
-    failed.length && ["error", bidi`${failed.length > 3 ? plural(failed.length, "device") : nameList(failed)} failed`, "home"],
-    down && spare >= 0 && ["error", `${plural(down, "service")} down`, "services"],
-    findCondition("cluster-split") && ["error", "The cluster is split", "boards"],
-    tasks && ["error", `${plural(tasks, "task")} failed`, "boards"],
-    offline.length && spare >= 0 && ["warning", bidi`${nameList(offline)} offline, ${tolerance}`, "boards"],
-    ...problemParts(),
-  ].filter(Boolean);
-  if (offline.length || !hasQuorum()) return parts;
-
-  const boards = count === 1 ? "1 board, no failover" : `${count} boards online, ${tolerance}`;
-  if (parts.length) return [...parts, [count === 1 ? "warning" : "good", boards, "boards"]];
-  const problem = problemSection();
-  return [[problem ? "warning" : "good", `${verdict()}: ${boards}`, problem || "boards"]];
-}
-
 const errorNotice = (title, text, more) => el("section", { class: "notice bad", role: "alert" }, el("div", {}, el("h2", {}, title), el("p", {}, text), more));
 
 function disconnectedNotice() {
@@ -94,17 +64,14 @@ function disconnectedNotice() {
 /** A prominent notice for a problem that affects the whole cluster, or null. */
 function clusterNotice() {
   if (model.disconnectedAt) return disconnectedNotice();
-  const { voters, online, spare } = quorum();
-  if (allBoards().length < 2 || spare >= 0) return null;
+  const { text, quorum } = model.status.headline;
+  if (!quorum.missing) return null;
   const replaced = findCondition("cluster-replaced");
   if (replaced) return errorNotice("This board’s cluster was replaced", conditionAdvice(replaced));
   const offline = allBoards().filter(({ state, role }) => state === "away" && role !== "learner").map(({ name }) => name);
-  const missing = -spare === offline.length ? nameList(offline) : spare === -1 ? nameList(offline, " or ") : [`${-spare} of `, nameList(offline)];
-  return errorNotice(`No quorum: ${online} of ${voters} voters online`, bidi`Writes are blocked until you start ${missing}. No data is lost, and you can still switch the devices on ${session.board}.`);
+  const missing = quorum.missing === offline.length ? nameList(offline) : quorum.missing === 1 ? nameList(offline, " or ") : [`${quorum.missing} of `, nameList(offline)];
+  return errorNotice(text, bidi`To resume writes, start ${missing}. No data is lost, and you can still switch the devices on ${session.board}.`);
 }
-
-/** Whether this browser's permissions may hide problems. */
-const isPartialView = () => Boolean(session.limits.prefix) || session.allowed?.keys === false;
 
 let renderedStatus = "";
 
@@ -113,7 +80,7 @@ function renderStatus() {
   // A notice replaces the status line.
   const links = notice ? [] : statusParts().map(([state, text, name]) => el("a", { href: `#${name}`, "data-state": state }, icon(state), el("span", {}, text)));
   const identity = el("span", { class: "identity" }, el("span", {}, isolate(session.board), session.limits.access && bidi`, as ${session.limits.access}`));
-  const partial = !notice && isPartialView() && el("span", { class: "partial" }, "Limited access: other devices and services are not checked");
+  const partial = !notice && model.status.isPartial && el("span", { class: "partial" }, "Limited access: other devices and services are not checked");
   const text = plainText(notice, links, partial, identity);
   // Screen readers announce every update, so skip those that change nothing.
   if (renderedStatus === text) return;

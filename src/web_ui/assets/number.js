@@ -3,7 +3,6 @@
 import { appearance, canSwitch, maySwitch } from "./device.js";
 import { announce, el, errorLine, errorText, icon, isolate } from "./dom.js";
 import { setAttr, syncChildren, textInput } from "./dom.js";
-import { roundValue } from "./format.js";
 import { button } from "./forms.js";
 import { describeMeasured } from "./readings.js";
 import { ruleInputs } from "./rules.js";
@@ -150,7 +149,8 @@ class NumberTile {
   /** @param {Device} device */
   update(device) {
     this.device = device;
-    const text = roundValue(this.sender.currentText(device), device);
+    const exact = this.sender.currentText(device);
+    const text = exact === device.state ? device.rounded : exact;
     if (!this.isTyping && this.input.value !== text) this.replaceText(text);
 
     announce(this.name, device.name);
@@ -204,7 +204,7 @@ class NumberTile {
 
     const stepped = Number((current + direction * step).toFixed(DECIMALS_MAX));
     const text = String(Math.min(max, Math.max(min, stepped)));
-    announce(this.spoken, `${roundValue(text, this.device)} ${this.device.unit}`);
+    announce(this.spoken, `${text} ${this.device.unit}`);
     this.submit(text);
   }
 

@@ -1,7 +1,7 @@
 // A line plot with a cursor that follows the pointer and the arrow keys.
 
 import { el, svgEl } from "./dom.js";
-import { formatDay, formatNumber, formatTime, formatWeekday, startOfDay, withMinus } from "./format.js";
+import { formatDay, formatTime, formatWeekday, startOfDay, withMinus } from "./format.js";
 
 /** Returns the SVG path through `points`, and the functions that map a time to x and a value to y. */
 export function scalePoints(points, width, height, [low, high]) {
@@ -38,7 +38,7 @@ function* timeTicks(points, isWeek) {
   }
 }
 
-/** Each point is `[time, value]`, optionally followed by the minimum and maximum of its interval. */
+/** Each point is `[time, value]`, followed by the minimum and maximum of its interval, and a list of all three, rounded. */
 export function linePlot(points, unit, isWeek, label, space = Math.min(innerWidth, 620) - 48) {
   // One SVG unit is one CSS pixel, so that the labels match the surrounding text.
   const [width, height] = [space - 48, 190];
@@ -69,9 +69,9 @@ export function linePlot(points, unit, isWeek, label, space = Math.min(innerWidt
   let at = points.length - 1;
   const moveCursor = (index) => {
     at = Math.max(0, Math.min(points.length - 1, index));
-    const [time, value] = points[at];
+    const [time, value, , , [rounded]] = points[at];
     cursor.replaceChildren(svgEl("path", { d: `M${x(time)} 0V${height}` }), svgEl("circle", { cx: x(time), cy: y(value), r: 5 }));
-    const text = `${isWeek ? `${formatDay(time)} ` : ""}${formatTime(time)}: ${formatNumber(value)} ${unit}`;
+    const text = `${isWeek ? `${formatDay(time)} ` : ""}${formatTime(time)}: ${withMinus(rounded)} ${unit}`;
     svg.setAttribute("aria-valuenow", at);
     svg.setAttribute("aria-valuetext", text);
     return text;

@@ -50,7 +50,10 @@ import { isOutdated } from "./state.js";
  * @property {boolean} [alert]
  * @property {{ min: number, max: number, step: number, max_age_ms?: number }} [number]
  * @property {string} state
+ * @property {string} rounded The state, rounded for display.
  * @property {boolean} isKnown
+ * @property {boolean} [isSilenced]
+ * @property {string[]} [overriddenRules] Their sources.
  * @property {StoredRule[]} storedRules Its rules, buttons and limit.
  * @property {(Gate | null)[]} [enforcedConditions] One entry for each of `control.limits`.
  * @property {Record<string, string>} [rules] Absent if it has no named rules.

@@ -2,31 +2,28 @@
 
 import { conditionTitle } from "./conditions.js";
 import { bidi, joinNodes } from "./dom.js";
-import { allBoards, allDevices, allServices, clusterConditions } from "./state.js";
-import { instanceState, isOutdated } from "./state.js";
+import { allBoards, allDevices, isOutdated, model } from "./state.js";
 
 /** @import { Condition, Device } from "./priorities.js" */
 
 /** @typedef {[severity: string, text: unknown, section: string]} StatusPart */
 
-/** The status line only counts further problems of a section. */
+/**
+ * @typedef {object} Headline The server's `headline.rs` defines it.
+ * @property {string} text
+ * @property {string | null} [tolerance]
+ * @property {boolean} [isHealthy]
+ * @property {{ spare?: number }} quorum
+ */
+
+/** @typedef {{ count: number, conditions: Condition[] }} Group The first problems with a code. */
+
+/** The status line only counts further problems with the same code. */
 const NAMES_MAX = 2;
 
-/** These have a wording of their own, in the status line and in a device's row. */
-const SHOWN_ELSEWHERE = [
-  "board-offline",
-  "cluster-split",
-  "no-leader",
-  "no-quorum",
-  "switch-alert",
-];
+const SERVICE_CODES = ["service-down", "singleton-down"];
 
-/** @param {Condition[]} [conditions] */
-function problemTitles(conditions = []) {
-  const problems = conditions.filter(({ severity }) => severity !== "info");
-  const codes = problems.map(({ code }) => code).filter((code) => !SHOWN_ELSEWHERE.includes(code));
-  return [...new Set(codes)].map(conditionTitle);
-}
+const SILENCED = "Silenced, cause persists";
 
 /**
  * Names what is wrong with a device, apart from a failure or an alert. A silenced alarm is only a
@@ -35,53 +32,85 @@ function problemTitles(conditions = []) {
  * @returns {string[]}
  */
 export function deviceProblems(device) {
-  const titles = problemTitles(device.conditions);
-  const isOverridden = device.conditions?.some(({ code }) => code === "output-overridden");
-  if (device.alert && isOverridden && !isOutdated(device)) titles.push("Silenced, cause persists");
-  return titles;
+  const problems = (device.conditions ?? []).filter(
+    ({ code, severity }) => severity !== "info" && code !== "switch-alert",
+  );
+  const titles = [...new Set(problems.map(({ code }) => conditionTitle(code)))];
+  return isSilenced(device) ? [...titles, SILENCED] : titles;
+}
+
+/** @param {Device} device */
+function isSilenced(device) {
+  return device.isSilenced && !isOutdated(device);
 }
 
 /**
- * @param {unknown[]} problems
- * @param {string} section
+ * Returns the section that explains a problem.
+ * @param {Condition} condition
+ */
+function sectionOf({ code, subject }) {
+  if (SERVICE_CODES.includes(code)) return "services";
+  // A device does not list the problems of its keys.
+  return model.devices.has(subject) && code !== "key-invalid" ? "home" : "boards";
+}
+
+/** Returns the cluster's conditions, and the problems that no board, device or service shows. */
+export function clusterConditions() {
+  /** @type {Condition[]} */
+  const shown = [model.cluster, ...allBoards()].flatMap(({ conditions }) => conditions);
+  /** @type {Group[]} */
+  const groups = model.status.problems;
+
+  const others = groups
+    .flatMap(({ conditions }) => conditions)
+    .filter((problem) => sectionOf(problem) === "boards" && problem.code !== "task-failed")
+    .filter(({ code, subject }) => !shown.some((it) => it.code === code && it.subject === subject))
+    .map((problem) => ({ ...problem, namesSubject: true }));
+  return [...model.cluster.conditions, ...others];
+}
+
+/**
+ * @param {Device} device
+ * @param {string} title
+ */
+function aboutDevice({ name, room }, title) {
+  return bidi`${name} (${room}): ${title}`;
+}
+
+/** @param {Condition} condition */
+function nameProblem({ code, subject }) {
+  const device = model.devices.get(subject);
+  if (!device) return bidi`${conditionTitle(code)} (${subject})`;
+  if (code === "switch-alert") return bidi`Alert: ${device.name}`;
+  return aboutDevice(device, conditionTitle(code));
+}
+
+/**
+ * @param {unknown[]} names
+ * @param {number} count
+ */
+function listNames(names, count) {
+  const rest = count - NAMES_MAX;
+  return joinNodes([...names.slice(0, NAMES_MAX), rest > 0 && `${rest} more`], " · ");
+}
+
+/**
+ * Returns the parts of the status line: the server's problems, or else its headline.
  * @returns {StatusPart[]}
  */
-function statusPart(problems, section) {
-  if (problems.length === 0) return [];
+export function statusParts() {
+  /** @type {{ headline: Headline, problems: Group[] }} */
+  const { headline, problems } = model.status;
 
-  const rest = problems.length - NAMES_MAX;
-  const names = [...problems.slice(0, NAMES_MAX), rest > 0 && `${rest} more`];
-  return [["warning", joinNodes(names, " · "), section]];
-}
+  /** @type {StatusPart[]} */
+  const parts = problems.map(({ count, conditions }) => {
+    const [first] = conditions;
+    return [first.severity, listNames(conditions.map(nameProblem), count), sectionOf(first)];
+  });
+  const silenced = allDevices().filter(isSilenced).map((device) => aboutDevice(device, SILENCED));
+  if (silenced.length) parts.push(["warning", listNames(silenced, silenced.length), "home"]);
 
-/**
- * @param {unknown} subject
- * @param {string[]} titles
- */
-function about(subject, titles) {
-  return titles.map((title) => bidi`${subject}: ${title}`);
-}
-
-/** The instances that are down while their service still has a healthy one. */
-function instanceProblems() {
-  const working = allServices().filter(({ state }) => state !== "down");
-  const instances = working.flatMap((service) => service.instances);
-  const down = instances.filter((instance) => instanceState(instance) === "down");
-  return down.map(({ name, board }) => bidi`${name} is down on ${board}`);
-}
-
-/** Returns a part of the status line for each section whose problems have no wording there. */
-export function problemParts() {
-  const ofDevices = allDevices().flatMap((device) =>
-    about(bidi`${device.name} (${device.room})`, deviceProblems(device)),
-  );
-  const ofBoards = allBoards().flatMap((board) =>
-    about(board.name, problemTitles(board.conditions)),
-  );
-
-  return [
-    ...statusPart(ofDevices, "home"),
-    ...statusPart([...problemTitles(clusterConditions()), ...ofBoards], "boards"),
-    ...statusPart(instanceProblems(), "services"),
-  ];
+  if (!headline.tolerance) return [["error", headline.text, "boards"], ...parts];
+  if (!parts.length) return [[headline.isHealthy ? "good" : "info", headline.text, "boards"]];
+  return [...parts, [headline.quorum.spare ? "good" : "info", headline.tolerance, "boards"]];
 }

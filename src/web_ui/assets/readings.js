@@ -2,7 +2,7 @@
 // compare with a set point.
 
 import { bidi, joinNodes } from "./dom.js";
-import { formatNumber } from "./format.js";
+import { withMinus } from "./format.js";
 import { isSetPoint } from "./number.js";
 import { devicesIn } from "./rules.js";
 import { allDevices, isOutdated, stateLabel } from "./state.js";
@@ -36,7 +36,7 @@ export function hasValueRule({ storedRules }) {
 function describeValue(device) {
   if (!device.isKnown || isOutdated(device)) return "unknown";
   if (device.kind !== "sensor") return stateLabel(device).toLowerCase();
-  return `${formatNumber(device.state, device)} ${device.unit}`.trim().replace(" ", "\u00a0");
+  return `${withMinus(device.rounded)} ${device.unit}`.trim().replace(" ", "\u00a0");
 }
 
 /** @param {Device[]} devices */

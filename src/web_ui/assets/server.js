@@ -15,12 +15,12 @@ let retryTimer = 0;
  */
 export let session = { board: "", token: "", limits: {} };
 
-/** Returns the JSON response. Throws an error with the HTTP `status`, or without one if the board is unreachable. */
+/** Returns a successful response. Throws an error with the HTTP `status`, or without one if the board is unreachable. */
 async function sendRequest(path, options) {
   const response = await fetch(`/page/${path}`, options).catch(() => {
     throw new Error(`Cannot reach ${session.board || "the board"}. Check its power and your network connection.`);
   });
-  if (response.ok) return response.json();
+  if (response.ok) return response;
   let message = (await response.text()).trim();
   try {
     message = JSON.parse(message).message || message;
@@ -30,13 +30,16 @@ async function sendRequest(path, options) {
   throw Object.assign(new Error(message), { status: response.status });
 }
 
-export const apiGet = (path, parameters = {}) => sendRequest(`${path}?${new URLSearchParams(parameters)}`);
+export const apiGet = (path, parameters = {}) => sendRequest(`${path}?${new URLSearchParams(parameters)}`).then((response) => response.json());
 
 /** A path that starts with `v3/` calls an RPC with this browser's permissions. */
 export function apiPost(path, body = {}) {
   const headers = { "Content-Type": "application/json", "Solder-Token": session.token };
-  return sendRequest(path, { method: "POST", headers, body: JSON.stringify(body) });
+  return sendRequest(path, { method: "POST", headers, body: JSON.stringify(body) }).then((response) => response.json());
 }
+
+/** Posts to a route that takes no body, and responds with text. */
+export const apiAction = (path) => sendRequest(path, { method: "POST", headers: { "Solder-Token": session.token } }).then((response) => response.text());
 
 /** Keys can contain any bytes, so they are sent in hexadecimal. */
 export const toHex = (text) => [...new TextEncoder().encode(text)].map((byte) => byte.toString(16).padStart(2, "0")).join("");

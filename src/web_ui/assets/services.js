@@ -1,13 +1,16 @@
 // The Services section: each service's instances, with their addresses, tags and health.
 
 import { singletonView } from "./conditions.js";
-import { bidi, copyBlock, el, elementCache, errorText, isolate, mutedLine, nameList, sectionIntro, syncChildren } from "./dom.js";
+import { bidi, buttonRow, copyableCode, copyBlock, el, elementCache, errorText, icon, isolate, mutedLine, nameList, openDialog, sectionIntro, setContent, showToast, statusLine, syncChildren } from "./dom.js";
 import { byText, formatTimestamp, parseTime, plural } from "./format.js";
 import { listFilter } from "./search.js";
-import { allServices, downServiceNames, instanceState, isOffline, model } from "./state.js";
+import { apiAction, apiGet, canWrite, session, toHex } from "./server.js";
+import { allServices, downServiceNames, isDown, model } from "./state.js";
 
 /** With more services than this, the search field appears. */
-const SERVICES_UNFILTERED_MAX = 12;
+const SERVICES_UNFILTERED_MAX = 1;
+
+const CHECK_TITLES = { __proto__: null, http: "HTTP check", tcp: "TCP check", dns: "DNS check", unit: "systemd unit", heartbeat: "Heartbeat", program: "Program" };
 
 /** An instance's address. It is a link only if the service has an HTTP health check. */
 function serviceAddress({ place: address, isWeb }) {
@@ -17,28 +20,68 @@ function serviceAddress({ place: address, isWeb }) {
 
 /** Says where an instance runs, and why clients do not get it. */
 function describeInstance(instance) {
-  const { board, drained, singleton, since, error } = instance;
-  const state = instanceState(instance);
+  const { board, drained, singleton, since, error, state } = instance;
   if (state === "drained") return [bidi`Drained on ${board}`, drained && bidi`: ${drained}`];
   if (singleton && !model.cluster.hasLeader) return bidi`Singleton, last held by ${board}`;
   if (state === "healthy") return singleton ? bidi`Singleton, held by ${board}` : bidi`Healthy on ${board}`;
-  if (isOffline(board)) return bidi`${board} is offline`;
+  if (state === "offline") return bidi`${board} is offline`;
   const downAt = parseTime(since);
   return [bidi`Down on ${board}`, downAt && ` since ${formatTimestamp(downAt)}`, bidi`: ${error || "the health check failed"}`];
 }
 
+const propertyList = (entries) => el("dl", { class: "properties" }, entries.map(([name, value]) => el("div", {}, el("dt", {}, isolate(name)), el("dd", {}, isolate(value)))));
+
+function checkList(checks) {
+  const running = checks.filter(({ kind }) => kind !== "off");
+  if (!running.length) return mutedLine("Solder does not check this instance.");
+  return propertyList(running.map(({ kind, name, status, output }) => [[CHECK_TITLES[kind] || kind, name && bidi`: ${name}`], [status, output && bidi`: ${output}`]]));
+}
+
+/** The metadata is not in the list, because it may contain passwords. */
+function openInstanceDialog(instance) {
+  const { name, service, board, id, meta = {} } = instance;
+  const checks = el("div", {}, statusLine("Loading the checks…"));
+  const metadata = Object.keys(meta).length ? propertyList(Object.entries(meta)) : mutedLine("None");
+  const sections = [el("section", {}, el("h3", {}, "Checks"), checks), el("section", {}, el("h3", {}, "Metadata"), metadata)];
+  openDialog(id === service ? name : id, describeInstance(instance), el("div", { class: "details instance" }, sections));
+  apiGet("checks", { service, board, id }).then(
+    (response) => setContent(checks, checkList(response.checks)),
+    (error) => setContent(checks, mutedLine(errorText(error))),
+  );
+}
+
+/** The response says if the instance stays drained because its whole board is. */
+async function sendDrain({ service, board, id }, action) {
+  try {
+    const response = await apiAction(`services/${encodeURIComponent(service)}/${action}?${new URLSearchParams({ board, id })}`);
+    showToast(errorText({ message: response.trim().replaceAll("\n", "; ") }));
+  } catch (error) {
+    showToast(errorText(error));
+  }
+}
+
+function instanceButtons(instance) {
+  const { service, board, id, singleton, state } = instance;
+  const button = (role, text, onclick) => el("button", { "data-id": `${role} ${service}/${board}/${id}`, "aria-label": `${text}: ${id} on ${board}`, onclick }, text);
+  // A drained singleton leaves its board, so no row would be left to undrain it.
+  const canDrain = canWrite(toHex(`services/${service}/${board}`)) && (!singleton || state === "drained");
+  const action = state === "drained" ? "Undrain" : "Drain";
+  return buttonRow(button("details", "Details", () => openInstanceDialog(instance)), canDrain && button("drain", action, () => sendDrain(instance, action.toLowerCase())));
+}
+
 function instanceRow(instance) {
-  const { service, id, singleton, tags } = instance;
-  const state = instanceState(instance);
+  const { service, id, singleton, tags, state } = instance;
   const title = id !== service && !singleton && el("p", {}, isolate(id));
-  const health = el("p", { class: state === "down" ? "error" : "muted" }, describeInstance(instance));
+  const health = el("p", { class: isDown(instance) ? "error" : "muted" }, icon(isDown(instance) ? "error" : state === "healthy" ? "good" : "info"), describeInstance(instance));
   const pills = tags.length && mutedLine(tags.map((tag) => el("bdi", { class: "pill" }, tag)));
-  return el("li", { "data-health": state }, el("div", { class: "grow" }, title, health, pills), serviceAddress(instance));
+  return el("li", { "data-health": state }, el("div", { class: "grow" }, title, health, pills), serviceAddress(instance), instanceButtons(instance));
 }
 
 function serviceRow({ name, state, instances }) {
   const rows = [...instances].sort(byText(({ board, id }) => `${board} ${id}`)).map(instanceRow);
-  return el("li", { "data-state": state }, el("div", { class: "grow" }, el("h3", {}, isolate(name)), el("ul", { class: "instances" }, rows)));
+  const names = [...new Set(instances.flatMap(({ names }) => names))].map(copyableCode);
+  const header = el("div", { class: "names" }, el("h3", {}, isolate(name)), names);
+  return el("li", { "data-state": state }, el("div", { class: "grow" }, header, el("ul", { class: "instances" }, rows)));
 }
 
 function servicesTitle(count, down, drained, degraded) {
@@ -50,7 +93,7 @@ function servicesTitle(count, down, drained, degraded) {
 
 function servicesIntro(count, down, drained, degraded, message) {
   if (message) return sectionIntro("Cannot show services", errorText({ message }));
-  if (count || down.length) return sectionIntro(servicesTitle(count, down, drained, degraded), "Boards, phones and laptops can find these services by name.");
+  if (count || down.length) return sectionIntro(servicesTitle(count, down, drained, degraded), "A .local name works on the local network. A .solder.internal name needs a resolver that forwards it to Solder.");
   return sectionIntro("No services yet", "Register a program as a service, so that clients can find it by name. Run this on the program’s board:", copyBlock("solder service add web --port 8080 --check /health"));
 }
 
@@ -68,15 +111,15 @@ export const servicesSection = {
   render() {
     const all = allServices();
     const drained = all.filter(({ state }) => state === "drained").length;
-    const degraded = all.filter(({ state, instances }) => state === "healthy" && instances.some((instance) => instanceState(instance) === "down")).map(({ name }) => name);
+    const degraded = all.filter(({ state, instances }) => state === "healthy" && instances.some(isDown)).map(({ name }) => name);
     const summary = [all.length, downServiceNames(), drained, degraded, model.denied.services];
     const singletons = model.downSingletons.map((condition) => this.cached(`singleton ${condition.subject}`, condition, () => singletonView(condition)));
     syncChildren(this.intro, this.cached("intro", summary, () => servicesIntro(...summary)), singletons);
 
-    const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ({ name, instances }) => [name, ...instances.flatMap(({ board, id, tags }) => [board, id, ...tags])]);
+    const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ({ name, instances }) => [name, ...instances.flatMap((it) => [it.board, it.id, it.place, isDown(it) ? "down" : it.state, ...it.names, ...it.tags])]);
     found.sort(byText(({ key, state }) => `${state === "down" ? 0 : 1}${key}`));
     const rows = found.map((service) => {
-      const inputs = [service, model.cluster.hasLeader, service.instances.map(({ board }) => isOffline(board))];
+      const inputs = [service, model.cluster.hasLeader, session.limits];
       return this.cached(`service ${service.key}`, inputs, () => serviceRow(service));
     });
     syncChildren(this.list, rows);

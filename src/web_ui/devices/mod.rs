@@ -16,6 +16,7 @@ use solder_api::codec::text::{bad_request, read_json, send_json};
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::{Need, Rights};
+use solder_device_logic::controller::{ShownCause, is_override_note};
 use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
 use solder_device_runtime::{Command, IfOffline, Subscription};
 use solder_devices::api::DeviceStatus;
@@ -126,6 +127,20 @@ struct DeviceItem {
     is_switchable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<PendingLevel>,
+    shown: Option<Value>,
+}
+
+/// Returns what the command line also derives from a device's status.
+fn shown_fields(status: &DeviceStatus) -> Option<Value> {
+    let state = status.state.as_ref()?;
+    let overridden = state.progress.iter().filter(|(_, rule)| is_override_note(&rule.note));
+    Some(json!({
+        "rounded": state.rounded(&state.state),
+        "cause": ShownCause::parse(&state.by),
+        "hasFailed": status.has_failed(),
+        "isSilenced": status.is_silenced(),
+        "overriddenRules": Vec::from_iter(overridden.map(|(source, _)| source)),
+    }))
 }
 
 /// Produces the device events for one web UI. It is idle until it is started.
@@ -241,6 +256,7 @@ impl FeedSource {
                 });
                 let item = DeviceItem {
                     rules: status.state.as_ref().map(RuleListing::new).unwrap_or_default(),
+                    shown: shown_fields(&status),
                     status,
                     is_switchable,
                     waiting: registry.waiting_command(device),

@@ -21,12 +21,22 @@ pub(super) async fn available_status(api: &Api, caller: &Caller) -> Result<Clust
     api.member.wait_replayed().await;
 
     let polls_peers = true;
-    let parts = within(STORE_TIMEOUT, stored::read_parts(api, caller, polls_peers));
+    let parts = available_parts(api, caller, polls_peers);
     let (snapshot, parts) = zip(read_boards(api, polls_peers), parts).await;
-    let parts = parts.unwrap_or(Err(Error::Timeout));
-    let parts = parts.unwrap_or_else(|error| stored::missing_parts(api, &error));
 
     Ok(assemble(api, caller, &*snapshot?, parts).await)
+}
+
+/// Returns what `solder status` would show for these boards. It waits for no poll and no probe.
+pub async fn status_with(api: &Api, caller: &Caller, boards: &BoardsSnapshot) -> ClusterStatus {
+    let may_probe = false;
+    let parts = Box::pin(available_parts(api, caller, may_probe)).await;
+    assemble(api, caller, boards, parts).await
+}
+
+async fn available_parts(api: &Api, caller: &Caller, may_probe: bool) -> ClusterStatus {
+    let parts = within(STORE_TIMEOUT, stored::read_parts(api, caller, may_probe)).await;
+    parts.unwrap_or(Err(Error::Timeout)).unwrap_or_else(|error| stored::missing_parts(api, &error))
 }
 
 /// Returns the status, or an error if the store is unavailable. With `polls_peers`, it first polls

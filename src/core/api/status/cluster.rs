@@ -16,6 +16,9 @@ use crate::codec::text::json_text;
 pub struct ClusterStatus {
     #[serde(rename = "summary")]
     pub headline: String,
+    /// Only the server that has built the status has these.
+    #[serde(skip)]
+    pub headline_parts: Headline,
     pub is_healthy: bool,
     /// The client's permissions may hide problems.
     pub is_partial: bool,
@@ -87,8 +90,9 @@ impl ClusterStatus {
         }
         found.sort_by_key(severity_rank);
 
-        self.headline = headline.text;
+        self.headline = headline.to_line();
         self.is_healthy = headline.is_healthy;
+        self.headline_parts = headline;
         self.conditions = found;
     }
 

@@ -1,6 +1,7 @@
 //! Sums up the status in one line: whether the cluster is healthy, what is wrong, and how many
 //! failures it tolerates.
 
+use serde::Serialize;
 use solder_base::input::natural_order;
 use solder_client::rpc::Condition;
 
@@ -9,9 +10,28 @@ use super::board::{BoardRole, BoardState, BoardStatus};
 /// The headline only counts further problems.
 const NAMES_MAX: usize = 2;
 
-pub(super) struct Headline {
-    pub(super) text: String,
+/// The parts of the headline. The web UI receives them as they are.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Headline {
+    /// The headline without its `advice`.
+    text: String,
+    /// The end of `text`, such as `3 boards, tolerates 1 failure`. `None` while writes are blocked.
+    tolerance: Option<String>,
+    advice: Option<&'static str>,
     pub(super) is_healthy: bool,
+    quorum: Quorum,
+}
+
+/// Numbers of voters.
+#[derive(Default, Serialize)]
+struct Quorum {
+    voters: usize,
+    online: usize,
+    needed: usize,
+    /// How many of the offline voters must start before there is a quorum.
+    missing: usize,
+    spare: i64,
 }
 
 impl Headline {
@@ -19,16 +39,31 @@ impl Headline {
     pub(super) fn of(boards: &[BoardStatus], found: &[Condition], notes: Vec<String>) -> Headline {
         let is_blocked = found.iter().any(Condition::blocks_writes);
         let verdict = Verdict::of(boards, found);
+        let quorum = Voters::of(boards).counts();
 
         match fault_tolerance(boards, is_blocked, verdict) {
-            Tolerance::Blocked(text) => Headline { text, is_healthy: false },
-            Tolerance::Writable(tolerance) => {
-                let text = match name_problems(found, notes) {
+            Tolerance::Blocked(text) => Headline { text, quorum, ..Headline::default() },
+            Tolerance::Writable(tolerance) => Headline {
+                text: match name_problems(found, notes) {
                     Some(problems) => format!("{verdict}: {problems}. {tolerance}"),
                     None => format!("{verdict}: {tolerance}"),
-                };
-                Headline { text, is_healthy: verdict == Verdict::Healthy }
-            }
+                },
+                tolerance: Some(tolerance),
+                advice: match boards.len() {
+                    1 => Some("Add one with `solder invite`"),
+                    2 => Some("Add a third board"),
+                    _ => None,
+                },
+                is_healthy: verdict == Verdict::Healthy,
+                quorum,
+            },
+        }
+    }
+
+    pub(super) fn to_line(&self) -> String {
+        match self.advice {
+            Some(advice) => format!("{}. {advice}", self.text),
+            None => self.text.clone(),
         }
     }
 }
@@ -100,6 +135,16 @@ impl<'a> Voters<'a> {
         self.count / 2 + 1
     }
 
+    fn counts(&self) -> Quorum {
+        Quorum {
+            voters: self.count,
+            online: self.online,
+            needed: self.quorum(),
+            missing: self.quorum().saturating_sub(self.online),
+            spare: self.spare(),
+        }
+    }
+
     /// How many more voters may fail before writes stop. Negative without a quorum.
     pub(crate) fn spare(&self) -> i64 {
         self.current.len() as i64 - self.quorum() as i64
@@ -114,7 +159,7 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         if boards[0].is_stale {
             return Tolerance::Blocked(format!("{verdict}: 1 board, which cannot store changes"));
         }
-        let text = "1 board, no other board has a copy of its data. Add one with `solder invite`";
+        let text = "1 board, no other board has a copy of its data";
         return Tolerance::Writable(text.to_owned());
     }
 
@@ -166,6 +211,5 @@ fn no_failover_headline(total: usize, current_voters: &[&BoardStatus]) -> String
     let mut names: Vec<&str> = current_voters.iter().map(|board| board.name.as_str()).collect();
     names.sort_by(|left, right| natural_order(left, right));
 
-    let advice = if total == 2 { ". Add a third board" } else { "" };
-    format!("{total} boards, no failover: writes stop if {} fails{advice}", names.join(" or "))
+    format!("{total} boards, no failover: writes stop if {} fails", names.join(" or "))
 }

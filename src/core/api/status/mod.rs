@@ -30,5 +30,6 @@ pub use self::cluster::{ClusterInfo, ClusterStatus, TaskFailure};
 pub use self::compat::ReceivedStatus;
 pub(crate) use self::compat::to_notes;
 pub use self::consequences::{Consequence, Impact, Problem, describe_consequences};
+pub use self::headline::Headline;
 pub(crate) use self::headline::Voters;
 pub use self::part::{AlarmWatch, Explainer, StatusPart};

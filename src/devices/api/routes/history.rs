@@ -11,6 +11,9 @@
 //! `events` lists the changes together with the holds. Each event is an object with `at_s`
 //! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`. A working
 //! sensor also has `running`, the measurement of the interval that has not ended yet.
+//!
+//! With `&shown`, each event also has a [`ShownCause`] in `cause`, and its state in `rounded`. Each
+//! measurement ends with a list of its three values, rounded.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,6 +25,7 @@ use solder_api::peers;
 use solder_base::signal::Boxed;
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
+use solder_device_logic::controller::ShownCause;
 use solder_device_logic::{DeviceName, KeyPart};
 use solder_device_runtime::{DeviceHistory, StateChange};
 
@@ -55,7 +59,7 @@ pub(crate) async fn handle_history(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     check_origin(exchange)?;
-    let query = query::parse_strict(exchange.query(), &["device", "hours", "here"])?;
+    let query = query::parse_strict(exchange.query(), &["device", "hours", "here", "shown"])?;
     let name = query.first("device").unwrap_or_default();
     let device = DeviceName::parse(name).ok_or_else(|| {
         bad_request(format!("invalid device name {name:?}. Use BOARD/NAME, such as kitchen/lamp"))
@@ -69,8 +73,19 @@ pub(crate) async fn handle_history(
         }
     };
 
+    let is_shown = query.flag("shown")?;
+    let complete = async |mut history: Value| {
+        if is_shown {
+            add_shown_fields(api, &device, &mut history).await?;
+        }
+        ApiResult::Ok(history)
+    };
+
     if device.board == api.member.name() {
-        let build = async { Ok(List::json(&own_history(api, &device.name, hours).await?)) };
+        let build = async {
+            let history = own_history(api, &device.name, hours).await?;
+            Ok(List::json(&complete(history).await?))
+        };
         return api.send_list(DEVICE_LIST, caller, exchange, build).await;
     }
     if query.flag("here")? {
@@ -79,7 +94,25 @@ pub(crate) async fn handle_history(
         let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
     }
-    send_json(exchange, forward(api, &device, hours).await?).await
+    send_json(exchange, complete(forward(api, &device, hours).await?).await?).await
+}
+
+/// This board adds the fields, because the device's board may run an older version.
+async fn add_shown_fields(api: &Api, device: &DeviceName, history: &mut Value) -> ApiResult {
+    let registry = Box::pin(view(api)?.read_device(device)).await?;
+    let state = registry.state(device).unwrap_or_default();
+    let events = history.get_mut("events").and_then(Value::as_array_mut);
+    for event in events.into_iter().flatten().filter(|event| event.is_object()) {
+        event["rounded"] = json!(state.rounded(event["state"].as_str().unwrap_or_default()));
+        event["cause"] = json!(ShownCause::parse(event["by"].as_str().unwrap_or_default()));
+    }
+
+    let measured = history.get_mut("measured").and_then(Value::as_array_mut);
+    for entry in measured.into_iter().flatten().filter_map(Value::as_array_mut) {
+        let numbers = entry.iter().skip(1).filter_map(Value::as_f64);
+        entry.push(numbers.map(|number| state.rounded(&number.to_string())).collect());
+    }
+    Ok(())
 }
 
 /// Returns the history of one of this board's devices.

@@ -63,6 +63,12 @@ impl DeviceStatus {
         self.is_alert_switch() && self.conditions.iter().any(|found| found.is(OUTPUT_OVERRIDDEN))
     }
 
+    /// Tells whether the device's last report says that it has failed.
+    pub fn has_failed(&self) -> bool {
+        let has_alarm = false;
+        self.all_conditions(&[], has_alarm).iter().any(|found| found.is(DEVICE_FAILED))
+    }
+
     /// Returns why the device's current state is unknown, if it is.
     ///
     /// A device's health does not tell whether its board is offline. The last reports of an offline

@@ -8,7 +8,7 @@ use serde::Serialize;
 use solder_base::input::natural_order;
 use solder_base::order::move_to_back;
 use solder_cli::{Format, Output, Report, Session, board_order};
-use solder_device_logic::controller::STARTUP_CAUSE;
+use solder_device_logic::controller::ShownCause;
 use solder_device_logic::{
     BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview, PendingLevel,
 };
@@ -210,15 +210,15 @@ fn local_time(utc: &str, layout: Layout) -> String {
     time.to_zoned(zone).strftime(format).to_string()
 }
 
-/// Translates a stored cause for display. The stored values are shared with older versions, so they
-/// cannot change.
+/// Translates a stored cause for display.
 pub(super) fn describe_cause(by: &str) -> &str {
-    match by {
-        STARTUP_CAUSE => "startup",
-        "rule longest-on" => "longest-on limit",
-        "rule failsafe" => "failsafe (board was cut off)",
-        "the end of an automation" => "automation ended",
-        _ => by.strip_prefix("access ").or(by.strip_prefix("user ")).unwrap_or(by),
+    match ShownCause::parse(by) {
+        ShownCause::Startup => "startup",
+        ShownCause::LongestOn => "longest-on limit",
+        ShownCause::Failsafe => "failsafe (board was cut off)",
+        ShownCause::AutomationEnded => "automation ended",
+        ShownCause::Input(_) | ShownCause::Interlock(_) => by,
+        ShownCause::Other(text) => text,
     }
 }
 

@@ -72,7 +72,10 @@ pub use self::cluster::{
 };
 use self::cluster::{ClusterLink, Freshness, KeyCache, SetPoints};
 use self::common::Deadlines;
-pub use self::common::{ANONYMOUS_CLIENT, Changes, Cursor, STARTUP_CAUSE, is_automatic_cause};
+pub use self::common::{
+    ANONYMOUS_CLIENT, Changes, Cursor, STARTUP_CAUSE, ShownCause, is_automatic_cause,
+    is_override_note,
+};
 pub use self::conditions::WallClock;
 use self::conditions::{Readers, Readings};
 pub use self::device::{

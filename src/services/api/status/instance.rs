@@ -55,8 +55,21 @@ pub enum InstanceState<'a> {
     Healthy,
 }
 
+impl InstanceState<'_> {
+    /// The state in the metrics and in the web UI's events.
+    pub fn name(&self) -> &'static str {
+        match self {
+            InstanceState::Drained(_) => "drained",
+            InstanceState::Offline => "offline",
+            InstanceState::Unhealthy(_) => "unhealthy",
+            InstanceState::Healthy => "healthy",
+        }
+    }
+}
+
 impl InstanceStatus {
-    pub fn of(entry: &Entry) -> InstanceStatus {
+    /// Includes the result of the catalog's latest probe.
+    pub fn probed(entry: &Entry, catalog: &Catalog) -> InstanceStatus {
         let instance = &entry.instance;
         let details = InstanceDetails {
             name: entry.name().to_owned(),
@@ -68,18 +81,9 @@ impl InstanceStatus {
             is_web: instance.web,
             drained: instance.drained.clone(),
             singleton: instance.singleton,
-            responds: false,
+            responds: catalog.has_responded(entry),
         };
         InstanceStatus { details: Some(details), ..InstanceStatus::removed(entry) }
-    }
-
-    /// Like `of`, with the result of the catalog's latest probe.
-    pub(crate) fn probed(entry: &Entry, catalog: &Catalog) -> InstanceStatus {
-        let mut status = InstanceStatus::of(entry);
-        if let Some(details) = &mut status.details {
-            details.responds = catalog.has_responded(entry);
-        }
-        status
     }
 
     pub fn removed(entry: &Entry) -> InstanceStatus {

@@ -6,7 +6,7 @@ use solder_api::overview::metrics::Tally;
 use solder_api::status::BoardStatus;
 use solder_service_runtime::SingletonState;
 
-use super::{InstanceState, InstanceStatus};
+use super::InstanceStatus;
 
 // The states of each kind of subject, from worst to best.
 const SERVICE_STATES: &[&str] = &["unhealthy", "offline", "drained", "healthy"];
@@ -19,12 +19,7 @@ pub(super) fn write_services(
 ) {
     let mut tally = Tally::new("state", SERVICE_STATES);
     for instance in instances {
-        let state = match instance.state(boards) {
-            InstanceState::Drained(_) => "drained",
-            InstanceState::Offline => "offline",
-            InstanceState::Unhealthy(_) => "unhealthy",
-            InstanceState::Healthy => "healthy",
-        };
+        let state = instance.state(boards).name();
         let InstanceStatus { board, id, service, .. } = instance;
         tally.add(state, &[("board", board), ("id", id), ("service", service)]);
     }

@@ -21,3 +21,14 @@ mod sockets;
 
 pub use self::serve::serve;
 pub use self::sockets::{DnsBindError, DnsSockets, bind};
+use crate::{Entry, dns_label};
+
+/// Returns the names of an instance's service, in multicast DNS and in this server's zone.
+pub fn names_of(entry: &Entry) -> Vec<String> {
+    let label = dns_label(&entry.id.service);
+    let in_zone = format!("{label}.{}", question::ZONE.join("."));
+
+    // Multicast DNS can publish only addresses under a service's name.
+    let has_only_host = entry.instance.addresses.is_empty() && !entry.instance.host.is_empty();
+    if has_only_host { vec![in_zone] } else { vec![format!("{label}.local"), in_zone] }
+}

@@ -1,5 +1,6 @@
 //! What has switched an output or delays it, and how reports and the key `reason` name it.
 
+use serde::Serialize;
 use solder_base::types::Revision;
 
 use crate::{DeviceName, KeyPart, Level};
@@ -11,6 +12,8 @@ pub const STARTUP_CAUSE: &str = "the start of its board";
 pub const ANONYMOUS_CLIENT: &str = "a client";
 
 const WIRE_PREFIX: &str = "wire from ";
+const THRESHOLD_PREFIX: &str = "threshold on ";
+const INTERLOCK_PREFIX: &str = "interlock with ";
 
 /// The reason why an output should have its level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +51,7 @@ impl Cause {
             Cause::Start(None) => STARTUP_CAUSE.to_owned(),
             Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
             Cause::Wire(input) => format!("{WIRE_PREFIX}{input}"),
-            Cause::Automation(KeyPart::Wire(sensor)) => format!("threshold on {sensor}"),
+            Cause::Automation(KeyPart::Wire(sensor)) => format!("{THRESHOLD_PREFIX}{sensor}"),
             Cause::Automation(part) => part.automation_id(),
             Cause::AutomationEnded => "the end of an automation".to_owned(),
             Cause::RuleWithdrawn(name) => format!("the pause or removal of rule {name}"),
@@ -57,7 +60,7 @@ impl Cause {
             Cause::Rest => "its `rest` setting".to_owned(),
             Cause::NoCatchUp => "its safety settings".to_owned(),
             Cause::LongestOn => "rule longest-on".to_owned(),
-            Cause::Interlock(other) => format!("interlock with {other}"),
+            Cause::Interlock(other) => format!("{INTERLOCK_PREFIX}{other}"),
             Cause::Failsafe => "rule failsafe".to_owned(),
             Cause::RestartLoop => "the restart protection".to_owned(),
             Cause::Shutdown => "shutdown".to_owned(),
@@ -86,7 +89,7 @@ impl Cause {
 /// client. A press of a button counts as the board's decision.
 pub fn is_automatic_cause(name: &str) -> bool {
     const PREFIXES: [&str; 5] =
-        [WIRE_PREFIX, "threshold on ", "rule ", "interlock with ", "the pause or removal of "];
+        [WIRE_PREFIX, THRESHOLD_PREFIX, "rule ", INTERLOCK_PREFIX, "the pause or removal of "];
     let others = [
         Cause::Start(None),
         Cause::Automation(KeyPart::Schedule),
@@ -120,6 +123,46 @@ impl StoredCause {
             Some(input) => StoredCause::Wire(input.to_owned()),
             None if name == STARTUP_CAUSE => StoredCause::Startup,
             None => StoredCause::Other,
+        }
+    }
+}
+
+/// A stored cause, as far as its display depends on it. Reports and histories store causes as text,
+/// which is shared with older versions and cannot change.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", content = "name", rename_all = "kebab-case")]
+pub enum ShownCause<'a> {
+    Startup,
+    LongestOn,
+    Failsafe,
+    AutomationEnded,
+    /// The input of a wire or a threshold, as `BOARD/NAME`.
+    Input(&'a str),
+    /// Another output of the same board.
+    Interlock(&'a str),
+    /// The name of a client, or a text that needs no translation, such as `rule evening`.
+    Other(&'a str),
+}
+
+impl<'a> ShownCause<'a> {
+    /// Parses the field `by` of a report or a history.
+    pub fn parse(by: &'a str) -> ShownCause<'a> {
+        let after = |prefix: &str| by.strip_prefix(prefix);
+
+        if by == STARTUP_CAUSE {
+            ShownCause::Startup
+        } else if by == Cause::LongestOn.name() {
+            ShownCause::LongestOn
+        } else if by == Cause::Failsafe.name() {
+            ShownCause::Failsafe
+        } else if by == Cause::AutomationEnded.name() {
+            ShownCause::AutomationEnded
+        } else if let Some(input) = after(WIRE_PREFIX).or(after(THRESHOLD_PREFIX)) {
+            ShownCause::Input(input)
+        } else if let Some(output) = after(INTERLOCK_PREFIX) {
+            ShownCause::Interlock(output)
+        } else {
+            ShownCause::Other(after("access ").or(after("user ")).unwrap_or(by))
         }
     }
 }

@@ -9,9 +9,10 @@ mod timer;
 
 pub(super) use self::agenda::Agenda;
 pub use self::agenda::{Changes, Cursor};
-pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE, is_automatic_cause};
+pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE, ShownCause, is_automatic_cause};
 pub(super) use self::cause::{Cause, Delay, Demand, StoredCause};
 pub(super) use self::note::Note;
+pub use self::note::is_override_note;
 pub(super) use self::observation::{CounterEpoch, MAX_EVENT_AGE, Observation, Origin, Timing};
 pub(super) use self::timer::Deadlines;
 

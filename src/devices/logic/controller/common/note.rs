@@ -7,6 +7,8 @@ use solder_base::input::write_duration;
 use super::cause::Cause;
 use crate::{DeviceName, Level, Window};
 
+const OVERRIDE_PREFIX: &str = "overridden by ";
+
 /// Why a rule or a condition does not want "on", or why its output has another level.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum Note {
@@ -36,6 +38,11 @@ pub(crate) enum Note {
     NeverOpens,
     #[display("the output's safety settings keep it off until a command or the next change")]
     NoCatchUp,
-    #[display("overridden by {}", _0.name())]
+    #[display("{OVERRIDE_PREFIX}{}", _0.name())]
     Overridden(Cause),
+}
+
+/// Tells whether the note of a rule says that the rule is overridden. Reports store notes as text.
+pub fn is_override_note(note: &str) -> bool {
+    note.starts_with(OVERRIDE_PREFIX)
 }

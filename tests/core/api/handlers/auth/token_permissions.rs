@@ -186,6 +186,7 @@ const ROUTES: &[(&str, &str, Allowed)] = &[
     // The web UI takes keys in hex: 68616c6c is `hall`, and 6174746963 is `attic`.
     ("GET", "/page/anonymous-clients", FULL_ONLY),
     ("GET", "/page/board", ALL_TOKENS),
+    ("GET", "/page/checks?service=web&board=hall&id=web", GLOBAL_READERS),
     ("GET", "/page/events", ALL_TOKENS),
     ("GET", "/page/keys", ALL_TOKENS),
     ("GET", "/page/keys?below=6174746963", GLOBAL_READERS),
