@@ -81,6 +81,8 @@ def take_picture(browser: Browser, url: str) -> bytes:
     browser.call("Page.navigate", url=url)
 
     wait_until("the web UI shows the sensors", lambda: "°C" in browser.text(), interval_s=0.5)
+    # By day, the demo's rules leave every lamp off.
+    browser.call("Runtime.evaluate", expression="""document.querySelector("[aria-label^='Ceiling light']").click()""")
     time.sleep(SETTLE_S)
     return base64.b64decode(browser.call("Page.captureScreenshot")["data"])
 
