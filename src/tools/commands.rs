@@ -58,8 +58,9 @@ enum ToolsCommand {
     /// Load keys from an export, or from a .env, JSON or TOML file
     ///
     /// With --prefix, the file is another program's configuration: a .env file, JSON, TOML, a
-    /// directory, or the output of 'consul kv export'. Values stay as typed. Nested names are
-    /// joined with '/'. A list is one JSON value, unless it holds tables, which are numbered from 0. A
+    /// directory, or the output of 'consul kv export'. Values stay as typed. In a .env file, a
+    /// variable such as $HOME is an error unless it is in single quotes. Nested names are joined
+    /// with '/'. A list is one JSON value, unless it holds tables, which are numbered from 0. A
     /// null, an empty table and a hidden file get no key. Consul's keys keep their names if all of
     /// them start with the prefix.
     ///

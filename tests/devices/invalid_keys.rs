@@ -102,7 +102,7 @@ fn a_wire_that_was_left_out_runs_once_the_others_are_deleted() {
     wait_for_status(&board, "too many");
 
     board.cli.ok("del --prefix devices/hall/lamp/wire/attic/");
-    board.wait_for_output("gpio why hall/lamp", "hall/float follow: off");
+    board.wait_for_output("gpio why hall/lamp", "hall/float: follow. Now off");
     board.set_input("hall/float", "on");
     board.wait_for_state("hall/lamp", "on");
 }

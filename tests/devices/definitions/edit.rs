@@ -200,7 +200,7 @@ fn asks_before_it_changes_what_the_numbers_in_rules_and_limits_mean() {
         format!("add outside --replace {sensor} --unit °F"),
     ] {
         let screen = answer(&service, &format!("gpio {command}"), "n\n");
-        assert_contains(&screen, "kitchen/pump, limit: while kitchen/outside above 2");
+        assert_contains(&screen, "kitchen/pump, limit: while kitchen/outside is above 2");
         assert_contains(&screen, "shed/heater, rule frost");
         assert_eq!(service.read("conf.d/outside.toml"), before, "{command}");
     }

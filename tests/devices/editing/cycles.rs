@@ -62,6 +62,6 @@ fn accepts_lockouts_and_edits_of_stored_cycles() {
     board.cli.ok("put devices/house/fan/wire/house/heater follow");
     for edit in ["--below 7 --until 8", "--pause", "--resume"] {
         let stdout = board.cli.ok(format!("{thermostat} {edit}"));
-        assert_contains(&stdout, "below 7 until 8 while house/fan off");
+        assert_contains(&stdout, "below 7 (until it rises to 8) and house/fan is off");
     }
 }

@@ -123,13 +123,24 @@ impl CommandPage<'_> {
         self.add(format!("{label}: {}", code_list(commands)));
     }
 
+    /// Refers to an earlier command of the page if that has the same group.
+    fn add_flag_group(&mut self, title: &str, flags: &[Entry]) {
+        let table = flag_table(title, flags);
+        let Some(index) = self.blocks.iter().position(|block| *block == table) else {
+            return self.add(table);
+        };
+
+        let heading = self.blocks[..index].iter().rfind(|block| block.starts_with('#')).unwrap();
+        self.add(format!("{title}: as for {}.", heading.trim_start_matches(['#', ' '])));
+    }
+
     fn add_section(&mut self, section: &Section, subcommands: &[&Entry]) {
         match section.title.as_str() {
             // The section itself omits the older forms of rules.
             "Commands" => self.add(command_table(subcommands)),
             "Arguments" => self.add(flag_table("Argument", &section.entries())),
             "Options" => self.add(flag_table("Flag", &section.entries())),
-            title if section.has_flags() => self.add(flag_table(title, &section.entries())),
+            title if section.has_flags() => self.add_flag_group(title, &section.entries()),
             title => {
                 let language = if title == "Examples" { "sh" } else { "text" };
                 self.add(format!("{title}:"));

@@ -192,6 +192,7 @@ fn names_the_cause_of_an_unclear_file() {
         ("variable.env", "A=1\nB=${A}/secret\n"),
         ("variable", "B=\"$HOME/secret\"\n"),
         ("backslash.env", "A=\"C:\\temp\\secret\"\n"),
+        ("backslash", "A=\"C:\\temp\"\n"),
         ("unclosed.env", "A=1\nB='secret\nC=3\n"),
         ("after-quote.env", "A=\"a\"secret\n"),
         ("curly.env", "A=“secret”\n"),

@@ -24,7 +24,7 @@ use solder_base::types::limits::KEY_BYTES_MAX;
 use solder_process::go;
 
 pub(super) use self::directory::read_directory;
-use self::dotenv::DotenvError;
+use self::dotenv::DotenvError::{self, Escape, Section, Variable};
 use super::count;
 use super::file::{self, Entry, ParseError, ParsedFile, SizeLimit};
 
@@ -191,12 +191,13 @@ pub(super) fn parse(
             }
             (Ok(keys), _) => keys,
             // These are valid in TOML, but the file is more likely to be an .env file.
-            (Err(error @ PlainError::Dotenv { error: DotenvError::Variable, .. }), _) => {
+            (Err(error @ PlainError::Dotenv { error: Variable | Escape, .. }), _) => {
                 return Err(error);
             }
             (Err(_), Ok(keys)) => keys,
-            (Err(PlainError::Dotenv { error: DotenvError::Section, .. }), Err(error))
-            | (Err(error), Err(_)) => return Err(error),
+            (Err(PlainError::Dotenv { error: Section, .. }), Err(error)) | (Err(error), Err(_)) => {
+                return Err(error);
+            }
         },
     };
 
