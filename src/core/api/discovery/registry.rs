@@ -5,6 +5,7 @@
 //! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and
 //! so on for the members in the order of registration.
 
+use solder_base::order;
 use solder_base::types::txn::put;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
@@ -53,7 +54,7 @@ impl Registry {
                 members.push(Registration { created: row.create, id: id.to_owned(), value });
             }
         }
-        members.sort_by_key(|member| member.created);
+        order::sort_by_key(&mut members, |member| member.created);
 
         Some(Registry { size, lease: size_row.lease, members, revision })
     }

@@ -3,6 +3,7 @@
 
 use serde::Serialize;
 use solder_base::input::natural_order;
+use solder_base::order;
 use solder_client::rpc::Condition;
 
 use super::board::{BoardRole, BoardState, BoardStatus};
@@ -209,7 +210,7 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
 /// Returns the headline for a cluster that needs every one of its current voters.
 fn no_failover_headline(total: usize, current_voters: &[&BoardStatus]) -> String {
     let mut names: Vec<&str> = current_voters.iter().map(|board| board.name.as_str()).collect();
-    names.sort_by(|left, right| natural_order(left, right));
+    order::sort_by(&mut names, |left, right| natural_order(left, right));
 
     format!("{total} boards, no failover: writes stop if {} fails", names.join(" or "))
 }

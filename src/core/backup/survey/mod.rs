@@ -11,6 +11,7 @@ pub mod running;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use solder_base::order;
 use solder_base::types::{NodeId, Revision};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
@@ -148,7 +149,9 @@ fn merge(
     own: Option<&CurrentData>,
 ) -> Option<CurrentData> {
     let mut copies = copies.to_vec();
-    copies.sort_by_key(|copy| (!copy.is_damaged, copy.cluster.auth.revision, copy.revision));
+    order::sort_by_key(&mut copies, |copy| {
+        (!copy.is_damaged, copy.cluster.auth.revision, copy.revision)
+    });
 
     let mut store = copies.pop()?.clone();
     for other in copies {

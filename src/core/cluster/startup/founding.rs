@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use solder_base::order;
 use solder_base::types::reserved::SETTINGS_ROW;
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, Forming, MemberRow, Membership, NodeId,
@@ -180,7 +181,7 @@ fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
         founders.push((derive_member_id(urls, token), row));
     }
 
-    founders.sort_by_key(|(id, _)| *id);
+    order::sort_by_key(&mut founders, |(id, _)| *id);
     founders
 }
 

@@ -21,7 +21,7 @@ pub use self::verifier::{ChainFilter, ServerVerifier};
 pub use self::x509::{Role, Validity, check_usable};
 
 /// The cryptography of all connections. rustls has deprecated this provider, because it has no
-/// post-quantum algorithms. Its replacement, aws-lc-rs, makes the binary and its memory larger.
+/// post-quantum algorithms. Its replacement, aws-lc-rs, needs about 0.8 MB more memory.
 #[expect(deprecated)]
 pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
