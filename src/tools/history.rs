@@ -89,7 +89,9 @@ pub(crate) async fn run(args: HistoryArgs, session: &Session) -> CliResult {
     }
 
     if changes.is_empty() {
-        let message = format!("{} does not exist, and has no earlier values", go::quote(&key));
+        let advice = if key.ends_with(b"/") { ". Name one key, and not a prefix" } else { "" };
+        let key = go::quote(&key);
+        let message = format!("{key} does not exist, and has no earlier values{advice}");
         return Err(CliError::other(message).with_code(ErrorCode::NotFound));
     }
     if changes.len() > limit {

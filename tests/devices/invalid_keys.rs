@@ -154,3 +154,14 @@ fn a_put_to_the_state_of_a_device_is_rejected() {
     board.cli.ok("put devices/hall/printer on");
     board.cli.ok("put devices/attic/lamp on");
 }
+
+#[test]
+fn the_status_names_a_misspelled_key_of_a_device() {
+    let board = start();
+    put(&board, "devices/hall/lamp/limits", "while hall/float off");
+    put(&board, "devices/hall/printer/paper", "A4");
+    wait_for_status(&board, "the key devices/hall/lamp/limits has no effect on its device");
+
+    board.cli.ok("del devices/hall/lamp/limits");
+    board.cli.wait_for("status", |status| !status.contains("key-ignored"));
+}

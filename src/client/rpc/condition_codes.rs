@@ -150,8 +150,8 @@ codes! {
             "to use the other data, start Solder with --data-dir and that directory. Otherwise \
              move that directory away",
         PEERS_DISCONNECTED = "peers-disconnected":
-            "let these boards connect (guest Wi-Fi and NAT often prevent it), or lower the number \
-             of voters with `solder cluster set --voters N`",
+            "let these boards connect (firewalls, guest Wi-Fi and NAT often prevent it), or lower \
+             the number of voters with `solder cluster set --voters N`",
         DUPLICATE_PEER_URL = "duplicate-peer-url":
             "give each member an address that the other members can reach. Run `solder member \
              update NAME --peer-urls=URL`, or set --initial-advertise-peer-urls at the first \

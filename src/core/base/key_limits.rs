@@ -19,6 +19,8 @@ pub enum KeyFault {
     TooLarge { bytes: usize, bytes_max: usize },
     #[display("has an invalid name")]
     InvalidName,
+    #[display("has no effect on its device. Check its spelling")]
+    UnknownName,
     #[display("has an invalid value")]
     InvalidValue,
     #[display("and others like it are too many to hold in memory")]

@@ -95,8 +95,19 @@ impl KeyFilter {
             self.report(record, fault, None);
         } else if str::from_utf8(record.key).is_err() {
             self.report(record, KeyFault::InvalidName, None);
+        } else if !record.tombstone && self.is_under_known_device(record.key) {
+            // This may be a misspelled limit, on which somebody relies.
+            self.report(record, KeyFault::UnknownName, None);
         }
         None
+    }
+
+    fn is_under_known_device(&self, key: &[u8]) -> bool {
+        let key = String::from_utf8_lossy(key);
+        matches!(
+            Vec::from_iter(key.splitn(4, '/'))[..],
+            [_, board, name, _] if self.is_known(&DeviceName::new(board, name))
+        )
     }
 
     /// Returns whether this change may give a known device a key that was left out. The caller must

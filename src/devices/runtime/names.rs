@@ -13,7 +13,7 @@ pub enum NameError {
     InvalidName(String),
     #[error("pin {0} is not a GPIO line. It is a power or ground pin, or it does not exist")]
     NotAGpioPin(u8),
-    #[error("no board {0:?} has published devices that you may read. See `solder gpio list`")]
+    #[error("no board {0:?} has such a device, or you may not read it. See `solder gpio list`")]
     NoSuchBoard(String),
     #[error(
         "{typed} does not exist, or you may not read it: {board} has {}",

@@ -123,15 +123,26 @@ impl CommandPage<'_> {
         self.add(format!("{label}: {}", code_list(commands)));
     }
 
-    /// Refers to an earlier command of the page if that has the same group.
-    fn add_flag_group(&mut self, title: &str, flags: &[Entry]) {
-        let table = flag_table(title, flags);
-        let Some(index) = self.blocks.iter().position(|block| *block == table) else {
-            return self.add(table);
-        };
+    /// Refers to an earlier command of the page for a long list of flags that both have.
+    fn add_options(&mut self, mut flags: Vec<Entry>) {
+        const SHARED_MIN: usize = 20;
 
-        let heading = self.blocks[..index].iter().rfind(|block| block.starts_with('#')).unwrap();
-        self.add(format!("{title}: as for {}.", heading.trim_start_matches(['#', ' '])));
+        let is_in = |block: &str, flag: &Entry| {
+            let table = flag_table("", std::slice::from_ref(flag));
+            block.contains(table.lines().last().unwrap())
+        };
+        let shares_many =
+            |block: &String| flags.iter().filter(|flag| is_in(block, flag)).count() >= SHARED_MIN;
+
+        if let Some(index) = self.blocks.iter().position(shares_many) {
+            flags.retain(|flag| !is_in(&self.blocks[index], flag));
+            let heading = self.blocks[..index].iter().rfind(|it| it.starts_with('#')).unwrap();
+            let command = heading.trim_start_matches(['#', ' ']);
+            self.add(format!(
+                "This command has a flag for each setting, as {command} does, and also:"
+            ));
+        }
+        self.add(flag_table("Flag", &flags));
     }
 
     fn add_section(&mut self, section: &Section, subcommands: &[&Entry]) {
@@ -139,8 +150,8 @@ impl CommandPage<'_> {
             // The section itself omits the older forms of rules.
             "Commands" => self.add(command_table(subcommands)),
             "Arguments" => self.add(flag_table("Argument", &section.entries())),
-            "Options" => self.add(flag_table("Flag", &section.entries())),
-            title if section.has_flags() => self.add_flag_group(title, &section.entries()),
+            "Options" => self.add_options(section.entries()),
+            title if section.has_flags() => self.add(flag_table(title, &section.entries())),
             title => {
                 let language = if title == "Examples" { "sh" } else { "text" };
                 self.add(format!("{title}:"));

@@ -78,6 +78,7 @@ fn for_command(group: &str, unknown: &str) -> Option<&'static str> {
 fn for_flag(command: &str, unknown: &str) -> Option<&'static str> {
     Some(match (command, unknown.split('=').next()?) {
         ("serve" | "check-config", "--profile") => "to choose a board profile, use --board",
+        ("gpio set", "--until") => "to end a command after a time, use --for, as in --for 5d",
 
         // The flags of etcd v2.
         ("get" | "watch" | "del", "--recursive" | "-r") | ("del", "--dir") => {

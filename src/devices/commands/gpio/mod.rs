@@ -117,8 +117,9 @@ pub(crate) enum GpioCommand {
     ///
     /// A sensor has a value with its minimum and maximum for every 15 minutes of the last week. Any
     /// other device, including a set point, has its changes and the rule, limit or command behind
-    /// each. "held off" means that a rule wanted the output on, but it stayed off. Times are in
-    /// this machine's time zone, or in UTC with `-w json`. The device's board must be online.
+    /// each. "held off" means that the output stayed off although a rule wanted it on, or could not
+    /// tell. Times are in this machine's time zone, or in UTC with `-w json`. The device's board
+    /// must be online.
     ///
     /// With --since, the command adds up the time that an output was on. The time between its last
     /// recorded change to on and a power cut counts as unknown, and so do changes that were dropped.

@@ -61,24 +61,44 @@ impl From<AmbiguousWindow> for PhraseError {
 pub(super) fn diagnose(condition: &str, phrase: &str, is_device: IsDevice) -> Option<PhraseError> {
     let error = find_mistake(condition, phrase)?;
 
-    // A correction that has a mistake of its own would send the user in circles.
-    let correction = match &error {
-        PhraseError::Inclusive { correction, .. } | PhraseError::Between { correction } => {
-            correction.clone()
+    // A correction that is rejected too would send the user in circles.
+    let corrections = match &error {
+        PhraseError::Inclusive { correction, .. }
+        | PhraseError::Between { correction }
+        | PhraseError::Negation { opposite: Some(correction) } => vec![correction.clone()],
+        PhraseError::Equality { subject, value } => {
+            vec![format!("{subject} above {value}"), format!("{subject} below {value}")]
         }
-        PhraseError::Equality { subject, value } => format!("{subject} above {value}"),
-        _ => return Some(error),
+        _ => Vec::new(),
     };
-    if find_mistake(&correction, &correction).is_some_and(|it| it != PhraseError::Until) {
-        return Some(AutomationError::InvalidCondition { excerpt: excerpt(condition) }.into());
+    if corrections.iter().all(|correction| is_accepted(correction, is_device)) {
+        return Some(error);
     }
-    Some(Phrase::parse(&correction, is_device).err().unwrap_or(error))
+
+    Some(match error {
+        PhraseError::Inclusive { operator, .. } => {
+            PhraseError::Inclusive { operator, correction: "hall/temp above 20".to_owned() }
+        }
+        PhraseError::Negation { .. } => PhraseError::Negation { opposite: None },
+        _ => AutomationError::InvalidCondition { excerpt: excerpt(condition) }.into(),
+    })
+}
+
+fn is_accepted(correction: &str, is_device: IsDevice) -> bool {
+    // Parsing a second mistake would look for its correction, and so on.
+    let mistake = find_mistake(correction, correction);
+    matches!(mistake, None | Some(PhraseError::Until))
+        && Phrase::parse(correction, is_device)
+            .is_ok_and(|phrase| phrase.names().all(|name| is_device(&name)))
 }
 
 fn find_mistake(condition: &str, phrase: &str) -> Option<PhraseError> {
     let padded = format!(" {condition} ");
     if split_at(&padded, " or ").is_some() || condition.contains("||") {
         return Some(PhraseError::Or);
+    }
+    if split_at(condition, " for ").is_some_and(|(start, _)| TimeOfDay::parse(start).is_ok()) {
+        return Some(AutomationError::TimerOnWindow.into());
     }
     if split_at(&padded, " between ").is_some() {
         return between(phrase).map(|correction| PhraseError::Between { correction });

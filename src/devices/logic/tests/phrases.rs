@@ -1,7 +1,7 @@
 //! Conditions as people type them.
 
 use super::{device, house};
-use crate::{KeyPart, Limit, Normalizer, Phrase, PhraseError};
+use crate::{AutomationError, KeyPart, Limit, Normalizer, Phrase, PhraseError};
 
 /// Returns the stored form, without the name of the board and the first `while`.
 pub(super) fn read(text: &str) -> Result<String, PhraseError> {
@@ -15,6 +15,9 @@ pub(super) fn read(text: &str) -> Result<String, PhraseError> {
     }
     let find_device = |name: &str| {
         assert!(!name.contains(['<', '>', '=']), "{text:?} is reported as the device {name:?}");
+        if !overview.devices.contains_key(&full_name(name)) {
+            return Err(AutomationError::InvalidCondition { excerpt: name.to_owned() }.into());
+        }
         Ok(device(&full_name(name)))
     };
     let conditions = phrase.resolve(&overview, find_device, |error| error)?;
@@ -84,6 +87,7 @@ fn names_the_cause_of_an_invalid_phrase() {
         ("18 <= temp <= 22", "write 'temp above 18 and temp below 22'"),
         ("temp < 20 until < 21", "`until` takes"),
         ("temp < 20 until roof > 21", "`until` takes"),
+        ("6:30am for 5 min on mon", "write its end instead"),
         ("until > 21", "`until` takes"),
         ("18 < temp > 22", "not a condition"),
         ("18 < temp < 22 within 5m", "not a condition"),

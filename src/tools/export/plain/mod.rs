@@ -45,7 +45,12 @@ pub(super) enum PlainError {
     Ambiguous,
     #[error("line {line}: {error}")]
     Dotenv { line: usize, error: DotenvError },
-    #[error("line {line}: invalid TOML: {message}. Text, and a number such as 007, needs quotes")]
+    #[error(
+        "line {line}: the value needs quotes. Solder reads this file as TOML, and does not import \
+         INI files"
+    )]
+    Unquoted { line: usize },
+    #[error("line {line}: invalid TOML: {message}")]
     Toml { line: usize, message: String },
     #[error("invalid JSON: {0}")]
     Json(#[from] serde_json::Error),

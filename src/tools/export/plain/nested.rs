@@ -41,15 +41,26 @@ pub(super) fn parse_json(text: &str, keys: &mut Keys) -> Result<(), PlainError> 
 
 pub(super) fn parse_toml(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
     let mut flattener = Flattener::new(text, keys);
-    let root = DeTable::parse(text).map_err(|error| PlainError::Toml {
-        line: flattener.lines.line_at(error.span().map_or(0, |span| span.start)),
-        message: error.message().to_owned(),
+    let root = DeTable::parse(text).map_err(|error| {
+        let line = flattener.lines.line_at(error.span().map_or(0, |span| span.start));
+        if text.lines().nth(line - 1).is_some_and(lacks_quotes) {
+            return PlainError::Unquoted { line };
+        }
+        PlainError::Toml { line, message: error.message().to_owned() }
     })?;
 
     for (name, value) in root.get_ref() {
         flattener.add_toml(name.get_ref(), value)?;
     }
     Ok(())
+}
+
+/// Recognizes `host = nas` and `zip = 007`, which the parser reports as invalid numbers.
+fn lacks_quotes(line: &str) -> bool {
+    line.split_once('=').is_some_and(|(_, value)| {
+        let is_delimited = value.trim_start().starts_with(['"', '\'', '[', '{']);
+        !is_delimited && DeTable::parse(&format!("name = {value}")).is_err()
+    })
 }
 
 impl<'a> Flattener<'a> {

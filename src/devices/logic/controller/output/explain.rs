@@ -156,7 +156,7 @@ impl Output {
         let until = match command.action {
             Action::Keep(_) => "the next command".to_owned(),
             Action::Timed(_, time) if deadline.is_some() => {
-                format!("a command or the end of its timer of {}", write_duration(time))
+                format!("a command or the end of its timer of {}", write_timer(time))
             }
             _ if deadline.is_some() && until_time.is_empty() => {
                 "a command, the rules' next change, or an hour has passed".to_owned()
@@ -228,7 +228,7 @@ impl Output {
                     ends.push("the rules change to off".to_owned());
                 }
                 if !has_end_time {
-                    ends.push(format!("its timer of {} ends", write_duration(time)));
+                    ends.push(format!("its timer of {} ends", write_timer(time)));
                 }
             }
             Action::Level(_) => {
@@ -380,4 +380,14 @@ pub(crate) struct Pending {
     pub(crate) level: Level,
     /// `None`: the reason is another one, such as a fault.
     pub(crate) delay: Option<Delay>,
+}
+
+/// After a restart, a timer has its remaining time, which is rarely a whole number of seconds.
+fn write_timer(time: Duration) -> String {
+    let is_long = time > Duration::from_secs(5);
+    write_duration(if is_long {
+        Duration::from_secs(time.as_secs_f64().round() as u64)
+    } else {
+        time
+    })
 }
