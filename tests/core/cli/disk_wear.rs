@@ -91,7 +91,7 @@ fn status_recommends_lazytime_for_a_card_until_it_is_set() {
 #[test]
 #[ignore = "needs root and mkfs.ext4"]
 fn a_power_cut_loses_no_acknowledged_write_with_lazytime() {
-    let disk = SmallDisk::mount_ext4();
+    let mut disk = SmallDisk::mount_ext4();
     // The power cuts also hit flushes and the start of new segments.
     let mut server = server_on(&disk).args("--flush-interval=50ms --wal-segment-bytes=2097152");
     let key = |number: u32| format!("key/{number}").into_bytes();

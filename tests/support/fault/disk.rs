@@ -76,10 +76,18 @@ impl SmallDisk {
     }
 
     /// Mounts the disk again after [`SmallDisk::cut_power`]. No process may still use it.
-    pub fn restore_power(&self) {
-        let image = self.image.as_ref().expect("the disk has an image").path().display();
+    pub fn restore_power(&mut self) {
         Cli::new().program("umount").ok([&self.path().display().to_string()]);
-        assert!(mount(&format!("-o loop '{image}'"), self.path()), "cannot mount {image} again");
+
+        // Another test's mount namespace can keep the failed file system alive, and mounting the
+        // same image would then return that one.
+        let copy = NamedTempFile::new().expect("a temporary file");
+        let image = self.image.as_ref().expect("the disk has an image");
+        fs::copy(image, &copy).expect("the image can be copied");
+
+        let options = format!("-o loop '{}'", copy.path().display());
+        assert!(mount(&options, self.path()), "cannot mount the disk again");
+        self.image = Some(copy);
     }
 
     pub fn path(&self) -> &Path {
