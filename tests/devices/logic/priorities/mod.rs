@@ -340,6 +340,12 @@ fn reading_a_new_input_does_not_delay_limits_and_rules() {
     }
 }
 
+/// The clock becomes trusted after a restart has restored an override that no window ends.
+#[test]
+fn restored_override_without_a_window_ignores_the_clock() {
+    assert_eq!(simulate(2445, Bugs::default()).err(), None);
+}
+
 /// A paused rule has the output off. While the board is down, `all` is replaced with `latest`.
 #[test]
 fn change_to_latest_during_a_restart_keeps_the_output_off() {

@@ -192,7 +192,8 @@ impl Manual {
     pub(super) fn restore_plain(&mut self, until_s: Option<i64>) {
         let plain =
             Override::new(Duration::ZERO, Action::Level(self.base.level), self.base.cause.clone());
-        self.current.get_or_insert(Override { until_s, awaits_clock: true, ..plain });
+        let awaits_clock = until_s.is_some();
+        self.current.get_or_insert(Override { until_s, awaits_clock, ..plain });
     }
 
     pub(super) fn plain_until_s(&self) -> Option<i64> {

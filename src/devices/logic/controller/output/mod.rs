@@ -145,6 +145,7 @@ impl Output {
             || self.windows.has_window()
             || self.rules.has_value_rule()
             || self.settings.rest.is_some()
+            || self.manual.plain_until_s().is_some()
             || self.manual.current().is_some_and(|current| is_timer(current.action()))
             || self.attempted_action().is_some_and(is_timer)
     }
