@@ -96,7 +96,7 @@ impl KeyFilter {
         } else if str::from_utf8(record.key).is_err() {
             self.report(record, KeyFault::InvalidName, None);
         } else if !record.tombstone && self.is_under_known_device(record.key) {
-            // This may be a misspelled limit, on which somebody relies.
+            // This may be a misspelled limit that the user relies on.
             self.report(record, KeyFault::UnknownName, None);
         }
         None
