@@ -124,7 +124,7 @@ stop_background() {
 # print_failed_checks PART: names the checks that failed. This comes last, because a viewer may show only the end of the output.
 print_failed_checks() {
     {
-        grep -a -m 3 -A 2 'panicked at' "$logs/$1.log"
+        grep -a -m 3 -A 5 'panicked at' "$logs/$1.log"
         grep -a -m 5 -E '^(test .* FAILED$|not ok|FAIL|error)' "$logs/$1.log"
     } | cut -c 1-300 | sed 's/^/    /'
 }

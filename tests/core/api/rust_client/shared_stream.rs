@@ -67,14 +67,24 @@ fn followers_beyond_the_limit_of_a_stream_fail_and_the_others_work() {
     let mut tasks = Vec::new();
     for _ in 0..LIMIT + EXCESS {
         let sender = sender.clone();
-        let changes = kv.follow("a").filter(|change| change != &Ok(Change::Synced)).skip(1);
+        let changes = kv.follow("a").filter(|change| change != &Ok(Change::Synced));
         tasks.push(smol::spawn(changes.for_each(move |change| drop(sender.try_send(change)))));
     }
 
-    let rejections: Vec<_> = finish(results.clone().take(EXCESS).collect());
-    for rejection in rejections {
-        assert_contains(&rejection.unwrap_err().to_string(), "too many watches");
+    // Every follower reads the key before it watches. Each result has a timeout of its own,
+    // because all of them together take long on a busy machine.
+    let mut rejections = 0;
+    for _ in 0..(LIMIT + EXCESS) + EXCESS {
+        match finish(results.recv()).unwrap() {
+            Ok(change) => assert_eq!(describe(&change), "a=1"),
+            Err(error) => {
+                assert_contains(&error.to_string(), "too many watches");
+                rejections += 1;
+            }
+        }
     }
+    assert_eq!(rejections, EXCESS);
+
     ok(kv.put("a", "2"));
     for _ in 0..LIMIT {
         assert_eq!(describe(&finish(results.recv()).unwrap().unwrap()), "a=2");

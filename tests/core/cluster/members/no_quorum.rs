@@ -22,11 +22,19 @@ use crate::cluster::helpers::{local_value, unreachable_url};
 const SURVIVOR: usize = 0;
 const LEASE_ID: &str = "77";
 
-/// Kills members 1 and 2, and waits until the survivor notices.
+/// Kills members 1 and 2, and waits until the survivor notices and its explanation is final.
 fn lose_quorum(cluster: &mut Cluster) {
     cluster.kill(1);
     cluster.kill(2);
     wait::until("the survivor has no leader", || cluster.wait_for_status(SURVIVOR).leader == 0);
+
+    // A dying process resets the first attempt to reconnect, which is reported in other words.
+    if !is_etcd() {
+        wait::until("both members refuse connections", || {
+            let condition = cluster.server(SURVIVOR).wait_for_condition("no-quorum");
+            condition["details"].as_str().unwrap().matches("connection refused").count() == 2
+        });
+    }
 }
 
 /// Returns a cluster with one key and one lease, of which only the survivor is running.
