@@ -114,7 +114,9 @@ fn sample(card: Option<&BlockDevice>) -> Option<WriteSample> {
 fn thread_written_bytes(tasks: &[PathBuf], name: &str) -> Option<u64> {
     let task = tasks.iter().find(|task| {
         fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm.trim_end() == name)
-    })?;
+    });
+    // A new thread sets its name only when it first runs, which can be after the first sample.
+    let Some(task) = task else { return Some(0) };
 
     let io_stats = fs::read_to_string(task.join("io")).ok()?;
     let written = io_stats.lines().find_map(|line| line.strip_prefix("wchar: "))?;
@@ -500,6 +502,21 @@ mod tests {
         }
 
         assert_eq!(warned_days, (2..=12).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_thread_that_has_not_set_its_name_yet_has_written_nothing() {
+        let task = tempfile::tempdir().unwrap();
+        let written = || thread_written_bytes(&[task.path().to_owned()], "flush");
+
+        fs::write(task.path().join("comm"), "solder\n").unwrap();
+        assert_eq!(written(), Some(0));
+
+        fs::write(task.path().join("comm"), "flush\n").unwrap();
+        assert_eq!(written(), None, "the kernel does not count writes");
+
+        fs::write(task.path().join("io"), "rchar: 1\nwchar: 4096\n").unwrap();
+        assert_eq!(written(), Some(4096));
     }
 
     #[test]
