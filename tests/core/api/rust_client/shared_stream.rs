@@ -71,7 +71,7 @@ fn followers_beyond_the_limit_of_a_stream_fail_and_the_others_work() {
         tasks.push(smol::spawn(changes.for_each(move |change| drop(sender.try_send(change)))));
     }
 
-    // Every follower reads the key before it watches. Each result has a timeout of its own,
+    // Every follower reads the key before it watches. Each result has a separate timeout,
     // because all of them together take long on a busy machine.
     let mut rejections = 0;
     for _ in 0..(LIMIT + EXCESS) + EXCESS {
