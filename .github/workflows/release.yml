@@ -1,4 +1,4 @@
-# Tests Solder and builds its packages. For a tag such as v0.6.0, it also publishes them. See docs/internals/releasing.md.
+# Tests Solder and builds its packages. For a tag such as v0.7.0, it also publishes them. See docs/internals/releasing.md.
 name: release
 on:
   push:
