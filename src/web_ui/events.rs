@@ -31,6 +31,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::FutureExt as _;
 use serde_json::{Value, json};
+use solder_api::auth::Principal;
 use solder_api::calls::next_message;
 use solder_api::codec::UNBUFFERED;
 use solder_api::codec::text::json_text;
@@ -326,10 +327,10 @@ impl EventStream<'_, '_> {
 
     async fn send_hello(&mut self) -> HandlerResult {
         let caller = self.caller;
-        let limits = match caller {
-            Caller::Trusted | Caller::Unauthenticated(_) => json!({}),
-            Caller::User(user) => json!({ "access": user.login.user }),
-            Caller::AccessToken(grant) => json!({
+        let limits = match &caller.principal {
+            Principal::Board | Principal::Trusted | Principal::Unauthenticated(_) => json!({}),
+            Principal::User(user) => json!({ "access": user.login.user }),
+            Principal::AccessToken(grant) => json!({
                 "access": grant.credential.token_name(),
                 "readOnly": grant.rights.is_read_only(),
                 "prefix": String::from_utf8_lossy(&grant.rights.encode_prefix()),
@@ -341,7 +342,8 @@ impl EventStream<'_, '_> {
         let api = self.api;
         let may_list =
             async |prefix: &str| api.readable_under(caller, prefix.as_bytes()).await.is_ok();
-        let only_switches = matches!(caller, Caller::AccessToken(grant) if grant.rights.prefixes().next().is_none());
+        let only_switches =
+            caller.access_token().is_some_and(|grant| grant.rights.prefixes().next().is_none());
         let allowed = json!({
             "services": may_list(SERVICES_PREFIX).await,
             "keys": !only_switches && may_list("").await,

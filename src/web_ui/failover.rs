@@ -74,7 +74,7 @@ pub(super) async fn issue_code(
     caller: &Caller,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let is_board = matches!(caller, Caller::AccessToken(grant) if grant.credential.is_board());
+    let is_board = caller.access_token().is_some_and(|grant| grant.credential.is_board());
     if !is_board {
         return Err(forbidden("only a board of this cluster can request a failover code").into());
     }
@@ -100,7 +100,7 @@ pub(super) async fn issue_code(
 /// An open web UI repeats this request every 12 hours. The response renews the cookie, because the
 /// event stream of a wall display may never reconnect.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let targets = if let Caller::AccessToken(grant) = caller
+    let targets = if let Some(grant) = caller.access_token()
         && let Some(token) = grant.credential.cookie_value()
     {
         request_codes(api, &token).await

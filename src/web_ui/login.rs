@@ -5,7 +5,7 @@
 //! so the server renews it while it is in use. The boards store only a hash of the cookie.
 
 use serde_json::{Value, json};
-use solder_api::auth::{TOKEN_COOKIE, USER_COOKIE};
+use solder_api::auth::{Principal, TOKEN_COOKIE, USER_COOKIE};
 use solder_cluster::access::{AccessError, Login};
 use solder_cluster::auth::Credential;
 
@@ -26,6 +26,8 @@ pub(crate) fn is_public(path: &str) -> bool {
 pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
 
+    // The password or the code may just have been set through another board.
+    api.try_to_catch_up().await;
     if let Some(user) = request["user"].as_str() {
         let password = request["password"].as_str().unwrap_or_default();
         login_with_password(api, user, password, exchange).await
@@ -82,17 +84,17 @@ async fn login_with_code(api: &Api, code: &str, exchange: &mut Exchange<'_>) -> 
 /// on time, after which the server rejects the cookie.
 pub(super) fn renewed_cookie(caller: &Caller, exchange: &Exchange<'_>) -> Option<String> {
     let cookies = str::from_utf8(exchange.header("cookie")?).ok()?;
-    match caller {
-        Caller::AccessToken(grant) => {
+    match &caller.principal {
+        Principal::AccessToken(grant) => {
             let token = grant.credential.cookie_value()?;
             Some(format_cookie(exchange, TOKEN_COOKIE, &token))
         }
-        Caller::User(_) => {
+        Principal::User(_) => {
             let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
             let (name, token) = pairs.find(|(name, _)| *name == USER_COOKIE)?;
             Some(format_cookie(exchange, name, token))
         }
-        Caller::Trusted | Caller::Unauthenticated(_) => None,
+        Principal::Board | Principal::Trusted | Principal::Unauthenticated(_) => None,
     }
 }
 

@@ -1,6 +1,8 @@
 //! The entry point for gRPC, which etcd's own clients use. It serves the same calls as `/v3/`, on
 //! the same port.
 
+use std::pin::pin;
+
 use solder_base::types::AuthError;
 use solder_http::{Closed, ResponseHeaders, Stream};
 
@@ -34,32 +36,11 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
     }
 
     let route = Route::Call(endpoint);
-    if api.member.auth().users().is_enabled {
+    match api.identify_trusted(&route, &grpc.stream.requester()) {
+        Some(caller) => serve_caller(api, endpoint, &caller, &mut grpc).await,
         // Boxed, like every rare path, because a call reserves the memory for its whole future when
         // it starts.
-        return Box::pin(async move {
-            // This handle has the client's permissions checked again when its writes are applied.
-            let api = api.for_client(grpc.stream.requester().peer());
-            let caller = api.authenticate(&route, &grpc.stream.requester()).await;
-            // Access tokens do not depend on users, so their writes apply at any auth revision.
-            if matches!(caller, Caller::AccessToken(_)) {
-                api.member.authorize(None);
-            }
-            serve_until_revoked(&api, endpoint, &caller, &mut grpc).await
-        })
-        .await;
-    }
-
-    match api.identify_caller(&route, &grpc.stream.requester()) {
-        // A trusted client needs no credential, so there is none to revoke.
-        Ok(Caller::Trusted) => api.serve_grpc_call(endpoint, &Caller::Trusted, &mut grpc).await,
-        Ok(caller) => Box::pin(serve_until_revoked(api, endpoint, &caller, &mut grpc)).await,
-        // On "invalid auth token", etcd clients retry a hundred times, even if they have no
-        // password to try.
-        Err(_) if authorization(&grpc.stream.requester()).is_none() => {
-            grpc.finish(Err(&AuthError::UserNameEmpty.into()))
-        }
-        Err(error) => grpc.finish(Err(&error)),
+        None => Box::pin(identify_and_serve(api, endpoint, &mut grpc)).await,
     }
 }
 
@@ -74,21 +55,46 @@ fn find_endpoint(api: &Api, path: &str) -> ApiResult<&'static Endpoint> {
     }
 }
 
+/// Serves a client that has or needs a credential.
+async fn identify_and_serve(
+    api: &Api,
+    endpoint: &'static Endpoint,
+    grpc: &mut GrpcCall<'_>,
+) -> Result<(), Closed> {
+    let api = api.for_client(grpc.stream.requester().peer());
+    let identified = api.identify(&Route::Call(endpoint), &grpc.stream.requester()).await;
+
+    match identified {
+        Ok(caller) => serve_caller(&api, endpoint, &caller, grpc).await,
+        // On "invalid auth token", etcd clients retry a hundred times, even if they have no
+        // password to try.
+        Err(_) if authorization(&grpc.stream.requester()).is_none() => {
+            grpc.finish(Err(&AuthError::UserNameEmpty.into()))
+        }
+        Err(error) => grpc.finish(Err(&error)),
+    }
+}
+
 /// Runs a call, and ends it early if the client loses its permission.
-async fn serve_until_revoked(
+async fn serve_caller(
     api: &Api,
     endpoint: &'static Endpoint,
     caller: &Caller,
     grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
-    let serving = api.serve_grpc_call(endpoint, caller, grpc);
-    match api.until_revoked(caller, endpoint.is_authorized_once(), serving).await {
-        Some(result) => result,
+    // A unary call checks the client's rights itself.
+    if endpoint.is_unary() {
+        return api.serve_grpc_call(endpoint, caller, grpc).await;
+    }
+
+    caller.admit_to(&Route::Call(endpoint));
+    let result =
+        api.while_authorized(caller, pin!(api.serve_grpc_call(endpoint, caller, grpc))).await;
+
+    match result {
+        Ok(result) => result,
         // Close the stream, so that a partial response does not look complete.
-        None if grpc.stream.is_started() => Err(Closed),
-        None => {
-            let is_presented = true;
-            grpc.finish(Err(&ApiError::no_credential(is_presented)))
-        }
+        Err(_) if grpc.stream.is_started() => Err(Closed),
+        Err(error) => grpc.finish(Err(&error)),
     }
 }

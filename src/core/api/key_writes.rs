@@ -6,13 +6,24 @@
 //! what they read and the leases that they use.
 //!
 //! The compiler enforces this. Handlers reach the member through a [`ClientMember`], which proposes
-//! only a [`CheckedWrite`], and only this module can create one.
+//! only a [`CheckedWrite`], and only this module can create one. The [`Member`] behind it proposes
+//! no command:
+//!
+//! ```compile_fail,E0624
+//! fn bypass(api: &solder_api::Api, command: solder_base::types::Command) {
+//!     let _ = (*api.member).propose(command);
+//! }
+//! ```
+//!
+//! An extension's own components, such as the device gateway, write as the board. A handler must
+//! authorize what it asks of them.
 //!
 //! A write is proposed unchanged, unless it puts a key that has [`KeyRules`](crate::KeyRules).
 
-use futures_lite::future::or;
+use std::ops::Deref;
+
 use solder_base::types::{Command, Error, Outcome, ReservePurpose, TxnOp, TxnOutcome, TxnRequest};
-use solder_cluster::member::{Applied, Member};
+use solder_cluster::member::{Applied, Authority, Member, RunningMember};
 use solder_mvcc::store;
 
 use super::auth::Caller;
@@ -41,13 +52,29 @@ impl CheckedWrite {
     }
 }
 
-/// The API's handle to the member. Its methods hide those of [`Member`] that propose any command.
-#[derive(derive_more::Deref)]
-pub struct ClientMember(Member);
+/// The API's handle to the member. It writes as an anonymous client until its request is authorized.
+pub struct ClientMember(RunningMember);
+
+impl Deref for ClientMember {
+    type Target = Member;
+
+    fn deref(&self) -> &Member {
+        &self.0
+    }
+}
 
 impl ClientMember {
-    pub(super) fn new(member: &Member) -> ClientMember {
+    pub(super) fn new(member: &RunningMember) -> ClientMember {
         ClientMember(member.for_client())
+    }
+
+    /// Returns a separate handle, which is not authorized.
+    pub(super) fn for_next_client(&self) -> ClientMember {
+        ClientMember::new(&self.0)
+    }
+
+    pub(crate) fn set_authority(&self, authority: Authority) {
+        self.0.set_authority(authority);
     }
 
     pub fn propose(&self, write: CheckedWrite) -> impl Future<Output = Result<Applied, Error>> {
@@ -66,22 +93,8 @@ impl ClientMember {
 impl Api {
     /// Authorizes, checks and proposes a client's write.
     pub async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Applied> {
-        if !matches!(caller, Caller::AccessToken(_)) {
-            return self.check_and_propose(caller, command).await;
-        }
-
-        // A write can wait for its turn, for example if it is large, and must not outlast its
-        // token. The store itself rejects the write of a user whose roles have changed.
-        let revoked = async {
-            self.wait_for_revocation(caller).await;
-            let is_presented = true;
-            Err(ApiError::no_credential(is_presented))
-        };
-        Box::pin(or(self.check_and_propose(caller, command), revoked)).await
-    }
-
-    async fn check_and_propose(&self, caller: &Caller, command: Command) -> ApiResult<Applied> {
         self.authorize_with(caller, || self.guarded_keys.command_needs(&command)).await?;
+        caller.begin_write();
 
         match self.guarded_keys.rules_for_write(&command) {
             Some(rules) => rules.write(self, caller, CheckedWrite(command)).await,

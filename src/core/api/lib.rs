@@ -61,17 +61,17 @@ mod trace;
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_lite::future;
 use solder_base::logging::RateLimit;
 use solder_base::types::{Error, KeyRange, LeaseId, RangeRequest, Revision, limits};
 use solder_client::rpc;
-use solder_cluster::member::{self, Member};
+use solder_cluster::member::{self, RunningMember};
 use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
 
-use self::auth::{Caller, PasswordChecker, reject_access_token, send_unauthorized};
+use self::auth::{Caller, PasswordChecker, Principal, reject_access_token, send_unauthorized};
 pub use self::board_call_handlers::serve_board_calls;
 use self::calls::{CallCounters, HashCache, RenewalBudget, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls, watches_max};
@@ -165,8 +165,8 @@ impl Options {
     }
 }
 
-/// The handler for client requests. One instance serves all requests, unless authentication is
-/// enabled. Then each request gets its own instance, see `for_client`.
+/// The handler for client requests. One instance serves all clients that need no credential. Any
+/// other request gets its own instance, see `for_client`.
 #[derive(derive_more::Deref)]
 pub struct Api {
     /// The handle to the local cluster member. Writes through it are rejected if the client has
@@ -207,19 +207,9 @@ pub struct ApiState {
 impl Handler for Api {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let route = self.route(exchange);
-        if self.member.auth().users().is_enabled {
-            let is_urgent =
-                exchange.is_local() && request_class::classify(&route, exchange).is_essential();
-            let api = Api { is_urgent, ..self.for_client(exchange.peer()) };
-            return Box::pin(async move { api.authenticate_and_serve(route, exchange).await })
-                .await;
-        }
-
-        match self.identify_caller(&route, &exchange.requester()) {
-            Ok(Caller::Trusted) => self.serve(route, &Caller::Trusted, exchange).await,
-            // A long-running response ends when the client loses its permission.
-            Ok(caller) => Box::pin(self.serve_until_revoked(route, &caller, exchange)).await,
-            Err(error) => reject_access_token(&route, exchange, &error).await,
+        match self.identify_trusted(&route, &exchange.requester()) {
+            Some(caller) => self.serve_caller(route, &caller, exchange).await,
+            None => Box::pin(self.identify_and_serve(route, exchange)).await,
         }
     }
 
@@ -238,7 +228,11 @@ impl Handler for Api {
 }
 
 impl Api {
-    pub fn new(member: Member, options: Options, extensions: Vec<Box<dyn Extension>>) -> Api {
+    pub fn new(
+        member: RunningMember,
+        options: Options,
+        extensions: Vec<Box<dyn Extension>>,
+    ) -> Api {
         let mut key_rules = extensions.iter().filter_map(|extension| extension.key_rules());
         let guarded_keys = key_rules.next().map(GuardedKeys::new).unwrap_or_default();
         assert!(key_rules.next().is_none(), "only one extension may have rules for its keys");
@@ -269,6 +263,62 @@ impl Api {
             client_ip: Ipv4Addr::LOCALHOST.into(),
             is_urgent: false,
             shared: Rc::new(shared),
+        }
+    }
+
+    /// Serves a client that has or needs a credential.
+    async fn identify_and_serve(
+        &self,
+        route: Route,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        let is_urgent =
+            exchange.is_local() && request_class::classify(&route, exchange).is_essential();
+        let api = Api { is_urgent, ..self.for_client(exchange.peer()) };
+
+        let caller = match api.identify(&route, &exchange.requester()).await {
+            Ok(caller) => caller,
+            Err(error) => return reject_access_token(&route, exchange, &error).await,
+        };
+        if let Principal::Unauthenticated(error) = &caller.principal
+            && api.needs_login(&route, &exchange.requester())
+        {
+            return send_unauthorized(&route, exchange, error).await;
+        }
+
+        api.serve_caller(route, &caller, exchange).await
+    }
+
+    /// Serves a client that has been identified.
+    async fn serve_caller(
+        &self,
+        route: Route,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        // A unary call checks the client's rights itself, to send the error on its transport.
+        if route.is_unary_call() {
+            return self.serve(route, caller, exchange).await;
+        }
+        Box::pin(self.serve_while_authorized(route, caller, exchange)).await
+    }
+
+    /// Like [`Api::serve`], but ends the response early if the client loses its permission.
+    async fn serve_while_authorized(
+        &self,
+        route: Route,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        caller.admit_to(&route);
+        let result =
+            self.while_authorized(caller, pin!(self.serve(route.clone(), caller, exchange))).await;
+
+        match result {
+            Ok(result) => result,
+            // Close the connection, so that a partial response does not look complete.
+            Err(_) if exchange.has_responded() => Err(Closed),
+            Err(error) => Box::pin(send_unauthorized(&route, exchange, &error)).await,
         }
     }
 
@@ -323,57 +373,11 @@ impl Api {
         }
     }
 
-    /// Like [`Api::serve`], but ends the response early if the client loses its permission.
-    async fn serve_until_revoked(
-        &self,
-        route: Route,
-        caller: &Caller,
-        exchange: &mut Exchange<'_>,
-    ) -> Result<(), Closed> {
-        let requested = route.clone();
-        let is_authorized_once = route.is_authorized_once();
-
-        let serving = self.serve(route, caller, exchange);
-        match self.until_revoked(caller, is_authorized_once, serving).await {
-            Some(result) => result,
-            // Close the connection, so that a partial response does not look complete.
-            None if exchange.has_responded() => Err(Closed),
-            None => {
-                let is_presented = true;
-                let error = ApiError::no_credential(is_presented);
-                send_unauthorized(&requested, exchange, &error).await
-            }
-        }
-    }
-
-    /// Runs `serving` while the client's credential is valid. Returns `None` if the client loses
-    /// its permission first.
-    async fn until_revoked<T>(
-        &self,
-        caller: &Caller,
-        is_authorized_once: bool,
-        serving: impl Future<Output = T>,
-    ) -> Option<T> {
-        if is_authorized_once {
-            // Always finish, so that a client that revokes its own access token still gets the
-            // response.
-            return Some(serving.await);
-        }
-
-        let revoked = async {
-            self.wait_for_revocation(caller).await;
-            None
-        };
-        // `revoked` is polled first, so nothing is sent that happened together with the revocation
-        // or after it.
-        future::or(revoked, async { Some(serving.await) }).await
-    }
-
     /// Returns an instance for one client, whose permissions are checked again when its writes are
     /// applied.
     fn for_client(&self, client_ip: IpAddr) -> Api {
         Api {
-            member: ClientMember::new(&self.member),
+            member: self.member.for_next_client(),
             client_ip,
             is_urgent: false,
             shared: self.shared.clone(),

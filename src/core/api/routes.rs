@@ -12,7 +12,7 @@ use super::discovery::{self, DiscoveryPath};
 /// The handler that a path selects.
 #[derive(Clone)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
-pub enum Route {
+pub(crate) enum Route {
     Call(&'static Endpoint),
     /// A path under `/v3/` that is not a known call.
     UnknownCall,
@@ -76,6 +76,13 @@ pub enum Credentials {
     Consul,
 }
 
+impl Credentials {
+    /// Returns whether a client that needs a credential never reaches the handler without one.
+    pub(super) fn is_required(self) -> bool {
+        matches!(self, Credentials::Header | Credentials::Cookie | Credentials::Consul)
+    }
+}
+
 impl Route {
     pub(super) fn credentials(&self) -> Credentials {
         match self {
@@ -96,9 +103,13 @@ impl Route {
         }
     }
 
-    /// Returns whether this is a call whose permissions are checked only once, at the start.
-    pub(super) fn is_authorized_once(&self) -> bool {
-        matches!(self, Route::Call(endpoint) if endpoint.is_authorized_once())
+    pub(super) fn is_unary_call(&self) -> bool {
+        matches!(self, Route::Call(endpoint) if endpoint.is_unary())
+    }
+
+    /// Such a route must respond quickly, whatever the state of the cluster.
+    pub(super) fn is_monitoring(&self) -> bool {
+        matches!(self, Route::Probe(_) | Route::Metrics)
     }
 
     /// Returns whether a discovery-only server serves this route. Such routes cannot read or write
@@ -110,7 +121,7 @@ impl Route {
 
 /// A version or health endpoint.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Probe {
+pub(crate) enum Probe {
     Version,
     DebugVars,
     Health,
@@ -121,7 +132,7 @@ pub enum Probe {
 
 /// The checks of /livez and /readyz.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum ProbeCheck {
+pub(crate) enum ProbeCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,

@@ -6,6 +6,7 @@ use futures_lite::FutureExt as _;
 use smol::Task;
 use smol::channel::{Sender, bounded};
 use solder_api::{Api, send_alerts};
+use solder_cluster::member::Cluster;
 use solder_config::Settings;
 use solder_programs::{Program, ProgramRunner};
 
@@ -14,14 +15,20 @@ use super::Executor;
 /// Dropping this cancels the task.
 pub(super) struct AlertTask {
     api: Rc<Api>,
+    cluster: Cluster,
     executor: Executor,
     /// The task outlives its program, because it remembers which alerts it has sent.
     running: Option<(Task<()>, Sender<Option<Program>>)>,
 }
 
 impl AlertTask {
-    pub(super) fn start(api: Rc<Api>, settings: &Settings, executor: &Executor) -> AlertTask {
-        let mut alerts = AlertTask { api, executor: executor.clone(), running: None };
+    pub(super) fn start(
+        api: Rc<Api>,
+        cluster: Cluster,
+        settings: &Settings,
+        executor: &Executor,
+    ) -> AlertTask {
+        let mut alerts = AlertTask { api, cluster, executor: executor.clone(), running: None };
         alerts.configure(settings);
         alerts
     }
@@ -35,7 +42,8 @@ impl AlertTask {
         } else if let Some(program) = program {
             let (updates, receiver) = bounded(1);
             let runner = ProgramRunner(settings.integrations.command_socket.clone());
-            let sending = send_alerts(self.api.clone(), program, runner, receiver);
+            let sending =
+                send_alerts(self.api.clone(), self.cluster.clone(), program, runner, receiver);
             self.running = Some((self.executor.spawn(sending.boxed_local()), updates));
         }
     }

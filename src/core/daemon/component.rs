@@ -12,7 +12,7 @@ use std::rc::Rc;
 use futures_lite::future::ready;
 use solder_base::signal::Boxed;
 use solder_client::rpc::Condition;
-use solder_cluster::member::Member;
+use solder_cluster::member::{Member, RunningMember};
 use solder_config::Settings;
 use solder_mdns::Announcer;
 
@@ -59,7 +59,7 @@ pub trait Bound {
 
 /// What an extension gets from the server when it starts.
 pub struct Server<'a> {
-    pub member: &'a Member,
+    pub member: &'a RunningMember,
     pub settings: &'a Settings,
     pub executor: &'a Executor,
     pub mdns: &'a Rc<Announcer>,

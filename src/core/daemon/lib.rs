@@ -184,7 +184,8 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let missing_addresses = addresses::find_missing(sockets.addresses().chain(peer_addresses));
 
     // The member makes progress only while `engine` is polled.
-    let (member, engine) = opened.start(peers);
+    let (running_member, engine) = opened.start(peers);
+    let member = Member::clone(&running_member);
     let storage_exit = failed_storage::wait_for_exit(member.clone(), current.clone());
     let mut engine = engine.or(PollOnWake::new(storage_exit)).boxed_local();
 
@@ -207,7 +208,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
 
     let shutdown = Shutdown::new();
     let serving =
-        sockets.serve(member.clone(), cert, config, executor.clone(), shutdown.clone(), started_at);
+        sockets.serve(running_member, cert, config, executor.clone(), shutdown.clone(), started_at);
     tasks.push(executor.spawn(serving.boxed_local()));
 
     // The engine runs until it fails, or until the serving task stops the member.

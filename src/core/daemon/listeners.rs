@@ -12,7 +12,7 @@ use solder_api::{
 };
 use solder_base::order::move_to_front;
 use solder_base::system::{is_own_address, local_server};
-use solder_cluster::member::{Cluster, Member};
+use solder_cluster::member::{Cluster, Member, RunningMember};
 use solder_config::{ListenUrl, Settings};
 use solder_http::{HttpServer, Listener};
 use solder_mdns::Announcer;
@@ -85,13 +85,14 @@ impl Listeners {
     /// in order.
     pub(super) async fn serve(
         self,
-        member: Member,
+        running_member: RunningMember,
         cert: Option<ProvidedCert>,
         config: ServerConfig,
         executor: Executor,
         shutdown: Shutdown,
         started_at: Instant,
     ) {
+        let member = Member::clone(&running_member);
         let settings = config.settings.get();
         let urls = client_urls(&self.clients);
         let status = Rc::new(ServiceStatus::new(member.clone()));
@@ -99,11 +100,15 @@ impl Listeners {
             running.report_fallback(&status);
         }
 
-        let server =
-            Server { member: &member, settings: &settings, executor: &executor, mdns: &self.mdns };
+        let server = Server {
+            member: &running_member,
+            settings: &settings,
+            executor: &executor,
+            mdns: &self.mdns,
+        };
         let extensions = Vec::from_iter(self.extensions.into_iter().map(|it| it.start(&server)));
         let apis = extensions.iter().map(|extension| extension.api()).collect();
-        let api = Rc::new(Api::new(member.clone(), options::api_options(&settings), apis));
+        let api = Rc::new(Api::new(running_member.clone(), options::api_options(&settings), apis));
 
         serve_board_calls(&api);
         let wear = executor.spawn(watch_wear(api.clone()).boxed_local());
@@ -111,7 +116,8 @@ impl Listeners {
         let revocations = executor.spawn(watch_revocations(api.clone()).boxed_local());
         let voltage = executor.spawn(voltage::watch(status.clone()).boxed_local());
         let storage = executor.spawn(status.clone().show_storage_failure().boxed_local());
-        let alerts = AlertTask::start(api.clone(), &settings, &executor);
+        let alerts =
+            AlertTask::start(api.clone(), Cluster::new(&running_member), &settings, &executor);
         let http =
             HttpTasks::spawn(self.clients, self.metrics, cert, &api, &member, &settings, &executor);
         let watchdog = executor.spawn(watchdog::run(member.clone()).boxed_local());
@@ -123,7 +129,7 @@ impl Listeners {
         let reloading = async {
             if let Some(running) = config.reloadable {
                 // Devices and services handle no request before this.
-                Cluster::new(&member).wait_replayed().await;
+                member.wait_replayed().await;
                 reload::run(running, &mut parts, status).await;
             }
             future::pending().await

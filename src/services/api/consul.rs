@@ -4,12 +4,13 @@
 use futures_lite::future;
 use solder_api::auth::Caller;
 use solder_api::codec::text::{self};
-use solder_api::codec::{ApiError, Code, HandlerError, HandlerResult, query};
+use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, query};
 use solder_api::lists::{List, ListBody, ListKind};
 use solder_api::{Api, Credentials, ExtensionRoute};
 use solder_base::signal::{Boxed, within};
 use solder_base::types::{Error, NodeId};
-use solder_cluster::member::{Cluster, Member, MemberInfo};
+use solder_cluster::auth::Need;
+use solder_cluster::member::{Member, MemberInfo};
 use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
 use solder_service_runtime::consul::{
     Body, Consul, ConsulError, Membership, Outcome, Reply, Request, Response,
@@ -74,17 +75,14 @@ async fn serve(
 
     let ServiceApi { agent, catalog, consul: cache, .. } = api.extension();
     let consul = Consul {
-        cluster: Cluster::new(&api.member),
+        cluster: catalog.cluster().clone(),
         membership: &Members { member: &api.member },
         catalog,
         services: agent,
         cache,
     };
-    // If the client loses a permission while it waits, `serve_until_revoked` ends the request.
-    for need in consul.prepare(&mut request).await {
-        // Boxed, so that a waiting query stays small.
-        Box::pin(api.require(caller, need)).await?;
-    }
+    // Boxed, so that a waiting query stays small.
+    Box::pin(authorize(api, caller, consul.prepare(&mut request).await)).await?;
 
     let reply = if request.is_blocking() {
         let responding = async { Ok(consul.respond(request).await.map_err(to_api_error)?) };
@@ -93,6 +91,18 @@ async fn serve(
         consul.respond(request).await.map_err(to_api_error)?
     };
     Box::pin(send(api, caller, &consul, reply, exchange)).await
+}
+
+async fn authorize(api: &Api, caller: &Caller, needs: Vec<Need>) -> ApiResult {
+    let is_change = needs.contains(&Need::Mutate);
+    for need in needs {
+        api.require(caller, need).await?;
+    }
+
+    if is_change {
+        api.begin_board_change(caller).await;
+    }
+    Ok(())
 }
 
 /// Fails when the client disconnects or the server stops.

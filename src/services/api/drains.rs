@@ -18,7 +18,6 @@ use solder_api::codec::{ApiError, ApiResult, HandlerResult, query};
 use solder_api::lists::{List, ListKind};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
-use solder_cluster::member::Cluster;
 use solder_http::{Exchange, decode_path};
 use solder_service_runtime::{
     DrainError, InstanceId, Query, SERVICES_PREFIX, singletons_on, validate_name,
@@ -69,6 +68,7 @@ pub(super) async fn change_board(
     authorize_all_services(api, caller).await?;
 
     let body = read_text(exchange, api.options.request_bytes_max).await?;
+    api.begin_cluster_change(caller).await?;
     catalog(api).set_drain(&board, None, action.reason(&body)).await.map_err(to_api_error)?;
 
     let mut lines = vec![action.confirmation(&board)];
@@ -112,6 +112,7 @@ pub(super) async fn change_service(
         ids.push(id);
     }
 
+    api.begin_cluster_change(caller).await?;
     let mut lines = change_instances(api, &board, &ids, action, &body).await?;
     if action == DrainAction::End && has_drain(api, &board, None).await? {
         lines.push(format!(
@@ -140,7 +141,7 @@ async fn select_instances(
     }
 
     // A singleton has no instance while the board is a standby.
-    for singleton in singletons_on(&Cluster::new(&api.member), board).await? {
+    for singleton in singletons_on(catalog(api).cluster(), board).await? {
         let Some(instance) = singleton.keys().instance() else { continue };
         let is_selected = match wanted_id {
             Some(id) => ids.is_empty() && singleton.is_named(id),

@@ -183,6 +183,8 @@ pub(super) async fn change(
         authorize_write(api, caller, &existing.service, &board).await?;
     }
 
+    api.begin_board_change(caller).await;
+
     let mut response = format!("{id} {} on {board}", operation.confirmation());
     let previous =
         if operation == Operation::Register { agent.definition(&id).await } else { None };

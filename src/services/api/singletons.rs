@@ -8,9 +8,10 @@ use solder_api::lists::{List, ListKind};
 use solder_base::types::{Error, KeyRange};
 use solder_cluster::access::RunningCommand;
 use solder_cluster::auth::Need;
-use solder_cluster::member::Cluster;
 use solder_http::Exchange;
 use solder_service_runtime::{SingletonState, singletons};
+
+use super::catalog;
 
 pub(super) const SINGLETONS_PREFIX: &str = "singleton/";
 
@@ -32,7 +33,7 @@ pub async fn authorize(api: &Api, caller: &Caller) -> ApiResult {
 
 /// Returns the state of all singletons, from this board's local data.
 pub async fn read(api: &Api) -> Result<Vec<SingletonState>, Error> {
-    singletons(&Cluster::new(&api.member)).await
+    singletons(catalog(api).cluster()).await
 }
 
 /// Returns the units that this board holds without an announced command. A package upgrade restarts

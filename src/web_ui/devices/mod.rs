@@ -17,7 +17,7 @@ use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::{Need, Rights};
 use solder_device_logic::controller::{ShownCause, is_override_note};
-use solder_device_logic::{ChangeSet, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
+use solder_device_logic::{ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
 use solder_device_runtime::{Command, IfOffline, Subscription};
 use solder_devices::api::DeviceStatus;
 use solder_devices::api::routes::{
@@ -176,8 +176,16 @@ impl DeviceFeed {
             all.devices.extend(registry.waiting_commands().map(|(name, _)| name));
         }
 
-        let switching = match caller {
-            Caller::AccessToken(grant) if grant.rights.switches_devices() => {
+        // The stream ends if a user loses a device, so that the web UI does not keep showing it.
+        for device in all.devices.iter().filter(|_| caller.user().is_some()) {
+            let key = format!("{DEVICES}{device}");
+            if readable.contains(api, &device.to_string()) {
+                api.require(caller, Need::Read(KeyRange::single(key.as_bytes()))).await?;
+            }
+        }
+
+        let switching = match caller.access_token() {
+            Some(grant) if grant.rights.switches_devices() => {
                 Some((grant.rights.clone(), LimitInputs::default()))
             }
             _ => None,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use smol::Task;
 use solder_cluster::board::{Bootstrap, InitialCluster, Options};
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use solder_cluster::startup::{self, MemberIds};
 use solder_peer::{PeerListener, PeerUrl, Peers};
 use tempfile::{TempDir, tempdir};
@@ -31,7 +31,7 @@ impl Board {
     }
 
     /// Starts the member, which runs until it is stopped or this board is dropped.
-    pub(crate) fn start(&mut self) -> Member {
+    pub(crate) fn start(&mut self) -> RunningMember {
         let opened = startup::open(self.options.clone()).unwrap();
         let MemberIds { cluster, member, incarnation } = opened.ids();
         let mut peer_options = solder_peer::Options::new(cluster, member, incarnation);
@@ -46,7 +46,7 @@ impl Board {
         member
     }
 
-    pub(crate) async fn start_as_learner(&mut self, leader: &Member) -> Member {
+    pub(crate) async fn start_as_learner(&mut self, leader: &RunningMember) -> RunningMember {
         let is_learner = true;
         let peer_urls = self.options.peer_urls.clone();
         let (added, _) = leader.membership().add(peer_urls, is_learner).await.unwrap();
@@ -56,14 +56,14 @@ impl Board {
     }
 
     /// `member` must be the last handle to this board's member.
-    pub(crate) async fn stop(&mut self, member: Member) {
+    pub(crate) async fn stop(&mut self, member: RunningMember) {
         member.stop().await;
         self.event_loop.take().expect("the member runs").await;
     }
 }
 
 /// Starts a new cluster of these voters, with the first as its leader.
-pub(crate) async fn start_voters<const N: usize>(boards: &mut [Board; N]) -> [Member; N] {
+pub(crate) async fn start_voters<const N: usize>(boards: &mut [Board; N]) -> [RunningMember; N] {
     let mut cluster = InitialCluster::new();
     for Board { options, .. } in &*boards {
         cluster.insert(options.name.clone(), options.peer_urls.clone());

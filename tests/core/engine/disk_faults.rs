@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use solder_base::types::{Error, Revision};
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use test_support::golden;
 use test_support::runtime::eventually;
 use test_support::sim_disk::Faults;
@@ -20,7 +20,7 @@ use super::fixture::{
     SimStorage, get, put, spawn_put, wait_for_startup_writes, with_opened_member,
 };
 
-async fn wait_until_writable(member: &Member) {
+async fn wait_until_writable(member: &RunningMember) {
     eventually("a put succeeds", async || put(member, "probe", "1").await.is_ok()).await;
 }
 
@@ -127,7 +127,7 @@ fn full_wal_rejects_writes_until_there_is_space() {
 
 /// Makes the database full, and then writes one key, which therefore stays in the WAL.
 async fn put_while_database_is_full(
-    member: &Member,
+    member: &RunningMember,
     database: &SimBackend,
     key: &str,
     value: &str,

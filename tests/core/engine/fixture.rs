@@ -13,7 +13,7 @@ use solder_base::types::{
     Revision,
 };
 use solder_cluster::board::Options;
-use solder_cluster::member::{FatalError, Member, OpenedMember};
+use solder_cluster::member::{FatalError, OpenedMember, RunningMember};
 use solder_cluster::startup;
 use solder_mvcc::store::RevRecord;
 use solder_peer::Peers;
@@ -33,21 +33,21 @@ pub(crate) fn options(dir: impl AsRef<Path>) -> Options {
 }
 
 /// Like [`with_member`], with an empty data directory and the default options.
-pub(crate) fn with_new_member<T>(test: impl AsyncFnOnce(Member) -> T) -> T {
+pub(crate) fn with_new_member<T>(test: impl AsyncFnOnce(RunningMember) -> T) -> T {
     let dir = tempdir().unwrap();
     with_member(options(&dir), test)
 }
 
 /// Starts a member, and runs `test` when the member is ready. Afterwards, drops the member without
 /// a clean shutdown, as in a crash.
-pub(crate) fn with_member<T>(options: Options, test: impl AsyncFnOnce(Member) -> T) -> T {
+pub(crate) fn with_member<T>(options: Options, test: impl AsyncFnOnce(RunningMember) -> T) -> T {
     with_opened_member(startup::open(options).unwrap(), test)
 }
 
 /// Like [`with_member`], for a member whose storage is already open.
 pub(crate) fn with_opened_member<T>(
     opened: OpenedMember,
-    test: impl AsyncFnOnce(Member) -> T,
+    test: impl AsyncFnOnce(RunningMember) -> T,
 ) -> T {
     // `engine` is the member's main loop, which must be polled first.
     let (member, engine) = opened.start(NO_NETWORK);
@@ -63,7 +63,7 @@ pub(crate) fn with_opened_member<T>(
 /// Runs `test` when the member is ready, and keeps running the member until it exits.
 pub(crate) fn run_until_exit(
     opened: OpenedMember,
-    test: impl AsyncFnOnce(Member),
+    test: impl AsyncFnOnce(RunningMember),
 ) -> Result<(), FatalError> {
     // `test` never ends the race, so the result is that of `engine`.
     let (member, engine) = opened.start(NO_NETWORK);
@@ -104,7 +104,7 @@ impl SimStorage {
 
 /// Waits until the member has finished its own writes after startup, such as publishing its name.
 /// Use this before counting proposals or syncs.
-pub(crate) async fn wait_for_startup_writes(member: &Member) {
+pub(crate) async fn wait_for_startup_writes(member: &RunningMember) {
     eventually("the member has published its attributes and is idle", async || {
         let committed_before = proposals_committed(member);
         sleep_ms(400).await;
@@ -120,7 +120,7 @@ pub(crate) async fn wait_for_startup_writes(member: &Member) {
     .await;
 }
 
-pub(crate) fn proposals_committed(member: &Member) -> u64 {
+pub(crate) fn proposals_committed(member: &RunningMember) -> u64 {
     member.health().metrics().proposals_committed
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn delete_all() -> Command {
     Command::DeleteRange(DeleteRangeRequest { range: KeyRange::all(), prev_kv: false })
 }
 
-pub(crate) async fn put(member: &Member, key: &str, value: &str) -> Result<Revision, Error> {
+pub(crate) async fn put(member: &RunningMember, key: &str, value: &str) -> Result<Revision, Error> {
     let applied = member.propose(Command::Put(put_request(key, value))).await?;
     match applied.outcome {
         Outcome::Put(put) => Ok(put.revision),
@@ -145,19 +145,23 @@ pub(crate) async fn put(member: &Member, key: &str, value: &str) -> Result<Revis
 }
 
 /// Starts a put as a concurrent task.
-pub(crate) fn spawn_put(member: &Member, key: &str, value: &str) -> Task<Result<Revision, Error>> {
+pub(crate) fn spawn_put(
+    member: &RunningMember,
+    key: &str,
+    value: &str,
+) -> Task<Result<Revision, Error>> {
     let member = member.clone();
     let key = key.to_owned();
     let value = value.to_owned();
     spawn(async move { put(&member, &key, &value).await })
 }
 
-pub(crate) async fn get(member: &Member, key: &str) -> Option<String> {
+pub(crate) async fn get(member: &RunningMember, key: &str) -> Option<String> {
     let rows = read_range(member, KeyRange::single(key)).await;
     rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
 }
 
-pub(crate) async fn read_range(member: &Member, range: KeyRange) -> Vec<RevRecord> {
+pub(crate) async fn read_range(member: &RunningMember, range: KeyRange) -> Vec<RevRecord> {
     let is_serializable = false;
     let mut reader = member.range(range_request(range), is_serializable).await.unwrap();
 
@@ -173,19 +177,19 @@ pub(crate) async fn read_range(member: &Member, range: KeyRange) -> Vec<RevRecor
 }
 
 /// Compacts the history up to `revision`. Does not wait until the database has deleted it.
-pub(crate) async fn compact(member: &Member, revision: Revision) -> Result<(), Error> {
+pub(crate) async fn compact(member: &RunningMember, revision: Revision) -> Result<(), Error> {
     let is_physical = false;
     member.compact(revision, is_physical).await.map(drop)
 }
 
 /// Compacts the whole history, and waits until the database has deleted it.
-pub(crate) async fn compact_physically(member: &Member) {
+pub(crate) async fn compact_physically(member: &RunningMember) {
     let is_physical = true;
     member.compact(member.header().revision, is_physical).await.unwrap();
 }
 
 /// Adds a member that never starts. As a voter, it costs a single member its quorum.
-pub(crate) async fn add_absent_member(member: &Member, role: Role) -> NodeId {
+pub(crate) async fn add_absent_member(member: &RunningMember, role: Role) -> NodeId {
     let peer_urls = vec!["http://10.0.0.2:2380".into()];
     let is_learner = matches!(role, Role::Learner);
     let (added, _) = member.membership().add(peer_urls, is_learner).await.unwrap();

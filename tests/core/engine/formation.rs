@@ -16,7 +16,7 @@ use solder_base::types::{
     AutopilotChange, Command, Error, Forming, KeyRange, LeaseId, Revision, TxnOp, TxnRequest,
 };
 use solder_cluster::board::{Bootstrap, Formation, Options};
-use solder_cluster::member::{ClusterSettingsChange, Member};
+use solder_cluster::member::{ClusterSettingsChange, RunningMember};
 use tempfile::tempdir;
 use test_support::runtime::{eventually, eventually_within};
 
@@ -43,17 +43,17 @@ fn founder_options(dir: impl AsRef<Path>) -> Options {
     options
 }
 
-async fn set_cluster_size(member: &Member, size: u32) -> Result<(), Error> {
+async fn set_cluster_size(member: &RunningMember, size: u32) -> Result<(), Error> {
     let change = ClusterSettingsChange { size: Some(size), ..ClusterSettingsChange::default() };
     member.membership().change_cluster_settings(change).await.map(drop)
 }
 
-async fn txn(member: &Member, op: TxnOp) -> Result<(), Error> {
+async fn txn(member: &RunningMember, op: TxnOp) -> Result<(), Error> {
     let txn = TxnRequest { success: vec![op], ..TxnRequest::default() };
     member.propose(Command::Txn(txn)).await.map(drop)
 }
 
-async fn assert_read_only(member: &Member) {
+async fn assert_read_only(member: &RunningMember) {
     // Each write waits two seconds for the missing board, so they run concurrently.
     let plain_put = async { assert_eq!(put(member, "a", "1").await, Err(STILL_FORMING)) };
     let compaction = async { assert_eq!(compact(member, Revision(1)).await, Err(STILL_FORMING)) };
@@ -105,7 +105,7 @@ fn rejects_writes_until_all_boards_have_joined() {
 
 /// Returns whether boards can still join with `token`. The cluster stores a discovery token as an
 /// invitation, which is a permission to join.
-async fn has_invitation(member: &Member, token: &str) -> bool {
+async fn has_invitation(member: &RunningMember, token: &str) -> bool {
     let invitations = member.joining().invitations().await.unwrap();
     invitations.iter().any(|invitation| invitation.id == token)
 }
@@ -150,7 +150,7 @@ fn discovery_token_expires_only_after_all_boards_have_joined() {
 }
 
 /// Completes the formation by lowering its size, as if fewer boards were available than planned.
-async fn lower_size_from_three_to_one(member: &Member) {
+async fn lower_size_from_three_to_one(member: &RunningMember) {
     // The size can only be lowered.
     let too_large = Error::OutOfRange { name: "size", given: 4, least: 1, most: 3 };
     assert_eq!(set_cluster_size(member, 4).await, Err(too_large));

@@ -6,7 +6,7 @@
 use solder_base::types::{
     Command, Error, KeyRange, OpOutcome, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use solder_mvcc::store::RevRecord;
 use tempfile::tempdir;
 
@@ -93,7 +93,7 @@ fn long_range_is_read_in_slices_at_one_revision() {
     });
 }
 
-async fn put_keys_concurrently(member: &Member, count: u64) {
+async fn put_keys_concurrently(member: &RunningMember, count: u64) {
     let mut puts = Vec::new();
     for number in 0..count {
         let key = format!("key{number:05}");
@@ -139,7 +139,7 @@ fn txn_outcome_stays_readable_after_a_compaction() {
 }
 
 /// Returns the first value of a range, or the previous value of a put.
-async fn referenced_value(member: &Member, part: &OpOutcome) -> String {
+async fn referenced_value(member: &RunningMember, part: &OpOutcome) -> String {
     let record = match part {
         OpOutcome::Range { range, .. } => {
             let mut reader = member.range_at(range.clone()).await.unwrap();

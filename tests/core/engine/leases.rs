@@ -13,7 +13,7 @@ use solder_base::types::{
     Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision,
 };
 use solder_cluster::board::Options;
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use tempfile::tempdir;
 use test_support::runtime::{eventually_within, sleep_ms, spawn};
 
@@ -34,20 +34,20 @@ fn short_ttl_options(dir: impl AsRef<Path>) -> Options {
 }
 
 /// Grants a lease with an ID that the member chooses.
-async fn grant_with_ttl_s(member: &Member, ttl_s: i64) -> LeaseId {
+async fn grant_with_ttl_s(member: &RunningMember, ttl_s: i64) -> LeaseId {
     let (id, granted_ttl_s) = member.leases().grant(LeaseId::NONE, ttl_s).await.unwrap();
     assert!(id.0 > 0);
     assert_eq!(granted_ttl_s, ttl_s);
     id
 }
 
-async fn put_with_lease(member: &Member, key: &str, lease: LeaseId) {
+async fn put_with_lease(member: &RunningMember, key: &str, lease: LeaseId) {
     let request = PutRequest { lease, ..put_request(key, "v") };
     member.propose(Command::Put(request)).await.unwrap();
 }
 
 /// Returns the remaining TTL, or `None` if the lease does not exist.
-async fn remaining_s(member: &Member, lease: LeaseId) -> Option<i64> {
+async fn remaining_s(member: &RunningMember, lease: LeaseId) -> Option<i64> {
     let with_keys = false;
     let status = member.leases().time_to_live(lease, with_keys).await.unwrap();
     status.map(|status| status.ttl_s)
@@ -166,7 +166,7 @@ struct CheckpointLeases {
     renewed: LeaseId,
 }
 
-async fn grant_and_checkpoint(member: &Member) -> CheckpointLeases {
+async fn grant_and_checkpoint(member: &RunningMember) -> CheckpointLeases {
     let checkpointed = grant_with_ttl_s(member, 100).await;
     let renewed = grant_with_ttl_s(member, 100).await;
     let also_renewed = grant_with_ttl_s(member, 100).await;

@@ -5,7 +5,7 @@
 //! if another contender is ahead of it.
 
 use solder_base::types::{Bytes, Command, LeaseId};
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use solder_cluster::recipes::{AcquireError, Contender};
 
 use super::fixture::with_new_member;
@@ -13,7 +13,7 @@ use super::fixture::with_new_member;
 /// Long enough that no lease expires during the test.
 const TTL_S: i64 = 1000;
 
-async fn enqueue(member: &Member, lease: LeaseId) -> Contender {
+async fn enqueue(member: &RunningMember, lease: LeaseId) -> Contender {
     member.leases().grant(lease, TTL_S).await.unwrap();
     // Only elections give the key a value.
     let value = Bytes::new();

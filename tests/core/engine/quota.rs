@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use futures_lite::future;
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Error};
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use tempfile::tempdir;
 use test_support::runtime::eventually;
 
@@ -72,7 +72,7 @@ fn exceeded_quota_rejects_puts_until_the_alarm_is_cleared() {
     });
 }
 
-async fn free_all_space(member: &Member) {
+async fn free_all_space(member: &RunningMember) {
     member.propose(delete_all()).await.unwrap();
     compact_physically(member).await;
     // The store thread sends the reply and the new size separately. The reply must stay invisible

@@ -8,7 +8,7 @@ use futures_lite::future;
 use solder_base::types::{Error, KeyRange};
 use solder_client::rpc::conditions::{CARD_FAILING, Code, STORAGE_DAMAGED, STORAGE_REPAIRED};
 use solder_cluster::board::OpenError;
-use solder_cluster::member::{Cluster, Member};
+use solder_cluster::member::{Cluster, RunningMember};
 use solder_cluster::startup;
 use tempfile::{TempDir, tempdir};
 use test_support::runtime::{eventually, run};
@@ -33,11 +33,11 @@ fn flip_note(path: &Path) {
     assert!(fs::read(path).unwrap() != bytes, "the database lacks the note");
 }
 
-fn reports(member: &Member, code: Code) -> bool {
+fn reports(member: &RunningMember, code: Code) -> bool {
     member.health().conditions().iter().any(|condition| condition.is(code))
 }
 
-async fn wait_for_repairs(member: &Member, count: u64) {
+async fn wait_for_repairs(member: &RunningMember, count: u64) {
     eventually("the repair", async || {
         let metrics = member.health().metrics();
         metrics.storage_repairs == count

@@ -8,7 +8,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
     ALARM_NOSPACE, Code, DISK_FULL, MAP_FULL, QUOTA_EXCEEDED, QUOTA_NEARLY_FULL,
 };
-use solder_cluster::member::Member;
+use solder_cluster::member::RunningMember;
 use test_support::runtime::{eventually, run, within};
 
 use super::boards::{Board, start_voters};
@@ -34,7 +34,7 @@ fn two_large_and_one_small() -> [Board; 3] {
 }
 
 /// Adds about this many bytes to the history.
-async fn write(member: &Member, bytes: usize) -> Result<(), Error> {
+async fn write(member: &RunningMember, bytes: usize) -> Result<(), Error> {
     let value = "v".repeat(VALUE_BYTES);
     for number in 0..bytes / VALUE_BYTES {
         put(member, &format!("key{number}"), &value).await?;
@@ -43,25 +43,25 @@ async fn write(member: &Member, bytes: usize) -> Result<(), Error> {
 }
 
 /// The least that an operator can do: no physical compaction, and no defragmentation.
-async fn delete_and_compact(member: &Member) {
+async fn delete_and_compact(member: &RunningMember) {
     member.propose(delete_all()).await.unwrap();
     compact(member, member.header().revision).await.unwrap();
 }
 
-async fn disarm(via: &Member, member: NodeId) {
+async fn disarm(via: &RunningMember, member: NodeId) {
     let clear = AlarmRequest { action: AlarmAction::Deactivate, member, kind: AlarmKind::NoSpace };
     via.maintenance().change_alarm(clear).await.unwrap();
 }
 
-async fn alarms(member: &Member) -> Vec<(NodeId, AlarmKind)> {
+async fn alarms(member: &RunningMember) -> Vec<(NodeId, AlarmKind)> {
     member.maintenance().alarms().await.unwrap()
 }
 
-async fn find_in_status(member: &Member, code: Code) -> Option<Condition> {
+async fn find_in_status(member: &RunningMember, code: Code) -> Option<Condition> {
     member.health().cluster_conditions().await.into_iter().find(|condition| condition.is(code))
 }
 
-async fn wait_until_status_blames_small_board(member: &Member, code: Code) {
+async fn wait_until_status_blames_small_board(member: &RunningMember, code: Code) {
     eventually(&format!("the status has {code:?}"), async || {
         // A board that has never caught up has not published its name, so only it knows the name.
         let all = member.health().cluster_conditions().await;
@@ -71,7 +71,7 @@ async fn wait_until_status_blames_small_board(member: &Member, code: Code) {
     assert_eq!(find_in_status(member, DISK_FULL).await, None);
 }
 
-async fn wait_until_too_small_to_vote(leader: &Member) {
+async fn wait_until_too_small_to_vote(leader: &RunningMember) {
     eventually("the leader explains the learner's role", async || {
         let roles = leader.membership().contacts().await.unwrap();
         roles.iter().any(|role| role.why.contains("exceeds its quota"))
@@ -80,7 +80,7 @@ async fn wait_until_too_small_to_vote(leader: &Member) {
 }
 
 /// Checks that the small board catches up without further writes, and then works as usual.
-async fn assert_recovers(small: &Member, leader: &Member) {
+async fn assert_recovers(small: &RunningMember, leader: &RunningMember) {
     eventually("the small board has caught up", async || {
         small.header().revision == leader.header().revision && small.health().is_current()
     })
@@ -88,8 +88,9 @@ async fn assert_recovers(small: &Member, leader: &Member) {
 
     put(small, "after", "1").await.unwrap();
     assert_eq!(get(leader, "after").await.as_deref(), Some("1"));
-    let hash =
-        async |member: &Member| member.maintenance().hash_kv(Revision(0)).await.unwrap().hash;
+    let hash = async |member: &RunningMember| {
+        member.maintenance().hash_kv(Revision(0)).await.unwrap().hash
+    };
     assert_eq!(hash(small).await, hash(leader).await);
     assert_eq!(alarms(leader).await, []);
 }

@@ -10,7 +10,7 @@
 
 use futures_lite::future::zip;
 use solder_base::types::{KeyRange, Revision};
-use solder_cluster::member::{Member, WatchRequest, WatchStream, WatchUpdate};
+use solder_cluster::member::{RunningMember, WatchRequest, WatchStream, WatchUpdate};
 use test_support::runtime::spawn;
 
 use super::fixture::{compact, put, spawn_put, with_new_member};
@@ -29,7 +29,7 @@ const BURST_VALUE_BYTES: usize = 20 << 10;
 const BURST_END: i64 = 2 + BURST_PUTS;
 
 /// Starts a watch, writes revision 2, and reads its event.
-async fn start_up_to_date_watch(member: &Member, request: WatchRequest) -> WatchStream {
+async fn start_up_to_date_watch(member: &RunningMember, request: WatchRequest) -> WatchStream {
     let mut stream = start_watch(member, request);
     assert_no_message(&mut stream).await;
 
@@ -40,7 +40,7 @@ async fn start_up_to_date_watch(member: &Member, request: WatchRequest) -> Watch
 }
 
 /// Writes one more revision, and checks that the watch delivers the burst and that revision.
-async fn assert_burst_is_delivered(member: &Member, stream: &mut WatchStream) {
+async fn assert_burst_is_delivered(member: &RunningMember, stream: &mut WatchStream) {
     put(member, "a", "1").await.unwrap();
     let events = events_up_to_revision(stream, BURST_END + 1).await;
     assert_eq!(revisions(&events), Vec::from_iter(3..=BURST_END + 1));

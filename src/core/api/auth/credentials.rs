@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Instant;
 
+use solder_base::types::AuthError;
 use solder_cluster::auth::Credential;
 use solder_http::{Closed, Exchange, Requester, ResponseHead};
 
@@ -58,15 +59,19 @@ pub(super) fn access_token(
 
 /// Rejects a client without a valid credential, in the route's format. On most routes, browsers
 /// then prompt for one.
-pub async fn send_unauthorized(
+pub(crate) async fn send_unauthorized(
     route: &Route,
     exchange: &mut Exchange<'_>,
     error: &ApiError,
 ) -> Result<(), Closed> {
+    if route.credentials() == Credentials::Call {
+        return send_error(exchange, error).await;
+    }
+
+    let error = &as_401(error);
     match route.credentials() {
-        Credentials::Call => send_error(exchange, error).await,
         // The web UI explains what to do. The browser's password prompt would only get in the way.
-        Credentials::Cookie => {
+        Credentials::Cookie if error.code != Code::PermissionDenied => {
             let text = match token_cookie(&exchange.requester()) {
                 Some(_) => INVALID_COOKIE_TEXT,
                 None => b"this device is not connected yet\n",
@@ -91,9 +96,20 @@ pub async fn send_unauthorized(
     }
 }
 
+/// Converts the error for a missing credential to status 401, which makes browsers prompt for a
+/// password.
+fn as_401(error: &ApiError) -> ApiError {
+    // `UserNameEmpty` is etcd's error for a missing credential.
+    if error.cause == Some(AuthError::UserNameEmpty.into()) {
+        ApiError::from(AuthError::InvalidToken).with_explanation(error.explanation.clone())
+    } else {
+        error.clone()
+    }
+}
+
 /// Like [`send_unauthorized`], while authentication is disabled. An invalid cookie must not lock a
 /// browser out of an address that needs no token, so the response deletes it.
-pub async fn reject_access_token(
+pub(crate) async fn reject_access_token(
     route: &Route,
     exchange: &mut Exchange<'_>,
     error: &ApiError,
@@ -123,19 +139,26 @@ impl Api {
 }
 
 impl ApiError {
-    /// The error for a client without a valid credential. `is_presented`: the client did send a
-    /// credential.
-    pub(crate) fn no_credential(is_presented: bool) -> ApiError {
-        let problem = if is_presented {
-            "this credential is wrong, has expired, or was revoked"
-        } else {
-            "this address needs a credential"
-        };
+    pub(crate) fn wrong_credential() -> ApiError {
+        ApiError::token_required("this credential is wrong, has expired, or was revoked")
+    }
+
+    /// For a client that needs an access token while authentication is disabled.
+    pub(super) fn missing_credential() -> ApiError {
+        ApiError::token_required("this address needs a credential")
+    }
+
+    fn token_required(problem: &str) -> ApiError {
         let reason = format!(
             "{problem}. Create an access token with `solder access new NAME` on a board. Then run \
              `solder login` here, or use `curl -u NAME:SECRET`"
         );
-
         ApiError::new(Code::Unauthenticated, "etcdserver: invalid auth token").because(reason)
+    }
+
+    pub(super) fn login_required() -> ApiError {
+        let reason = "authentication is enabled. Use `--user NAME:PASSWORD`, `curl -u`, or an \
+                      access token from `solder access new`";
+        ApiError::from(AuthError::UserNameEmpty).because(reason)
     }
 }

@@ -1,8 +1,8 @@
 //! Identifies the client of a request as a [`Caller`].
 //!
-//! While authentication (etcd's switch for users and roles) is disabled, `identify_caller` either
-//! trusts a client or requires an access token. A token that is presented always applies. While
-//! authentication is enabled, `authenticate` accepts:
+//! While authentication (etcd's switch for users and roles) is disabled, a client is either trusted
+//! or needs an access token. A token that is presented always applies. While authentication is
+//! enabled, `authenticate` accepts:
 //!
 //! ```text
 //!   Authorization: Basic ..             an access token, or a user's name and password
@@ -17,10 +17,8 @@
 //! An access token is Solder's own credential, and has its own rights. A *login token* stands for a
 //! user whose password has been verified.
 //!
-//! `authenticate` identifies a client without a valid credential as `Caller::Unauthenticated`
+//! `authenticate` identifies a client without a valid credential as `Principal::Unauthenticated`
 //! instead of rejecting it. Some calls need no credential, and each kind of call has its own error.
-
-use std::cell::RefCell;
 
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
@@ -30,53 +28,138 @@ use solder_client::rpc::{
 };
 use solder_cluster::access::{CONSOLE, Login, UNIT_SCHEME};
 use solder_cluster::auth::{Credential, is_basic, parse_basic, parse_bearer};
-use solder_http::{Closed, Exchange, Requester};
+use solder_http::Requester;
 
+use super::caller::{Caller, Principal};
 use super::cookie::user_token;
-use super::credentials::{access_token, route_authorization, send_unauthorized};
-use super::permission::{Caller, TokenGrant, UserSession};
+use super::credentials::{access_token, route_authorization};
+use super::user_session::{Expiry, UserSession};
 use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
 use crate::routes::{Credentials, Route};
 
 impl Api {
-    /// Identifies the client while authentication is disabled. Fails if the client needs a
-    /// credential and has not sent a valid one.
-    pub(crate) fn identify_caller(
+    /// Identifies the most common client: one that needs no credential, and has sent none. Any other
+    /// client needs `identify`.
+    pub(crate) fn identify_trusted(
+        &self,
+        route: &Route,
+        requester: &Requester<'_>,
+    ) -> Option<Caller> {
+        if self.member.auth().is_enabled()
+            || route.credentials() == Credentials::None
+            || route_authorization(route, requester).is_some()
+            || self.needs_access_token(route, None, requester)
+        {
+            return None;
+        }
+
+        self.anonymous_machines.record(route, requester);
+        let is_open = true;
+        Some(Caller::new(Principal::Trusted, is_open))
+    }
+
+    /// Identifies any client. `self` must be the request's own instance. Fails if authentication is
+    /// disabled, and the client needs an access token and has not sent a valid one.
+    pub(crate) async fn identify(
         &self,
         route: &Route,
         requester: &Requester<'_>,
     ) -> ApiResult<Caller> {
-        // The web UI's static files and login never need a token.
-        if route.credentials() == Credentials::None {
-            return Ok(Caller::Trusted);
-        }
-
         let header = route_authorization(route, requester);
         let header = header.as_deref();
-        if !self.needs_access_token(route, header, requester) {
-            self.anonymous_machines.record(route, requester);
-            return Ok(Caller::Trusted);
+
+        let changes_before = self.member.auth().change_count();
+        let mut principal = self.find_principal(route, header, requester).await;
+        let must_catch_up = self.may_be_outdated(&principal, route, header, requester);
+        if must_catch_up {
+            self.try_to_catch_up().await;
+            if self.member.auth().change_count() != changes_before {
+                principal = Box::pin(self.find_principal(route, header, requester)).await;
+            }
         }
 
-        let credential = access_token(route, header, requester);
-        let is_presented = header.is_some() || credential.is_some();
-        if let Some(credential) = credential
-            && let Some(caller) = self.token_caller(credential)
-        {
-            return Ok(caller);
-        }
-
-        if is_presented {
+        let is_rejected = matches!(principal, Err(_) | Ok(Principal::Unauthenticated(_)));
+        if is_rejected && is_presented(route, header, requester) {
             self.log_wrong_credential(requester);
         }
-        let error = ApiError::no_credential(is_presented);
+
+        let caller = Caller::new(principal?, self.is_open(route, requester));
+        caller.has_caught_up.set(must_catch_up || route.is_monitoring());
+        Ok(caller)
+    }
+
+    async fn find_principal(
+        &self,
+        route: &Route,
+        header: Option<&[u8]>,
+        requester: &Requester<'_>,
+    ) -> ApiResult<Principal> {
+        if self.member.auth().is_enabled() {
+            Ok(self.authenticate(route, header, requester).await)
+        } else {
+            self.trust_or_require_token(route, header, requester)
+        }
+    }
+
+    /// Returns whether a change that this board has not applied yet may identify the client better:
+    /// a new token, user or password, or that authentication was enabled or disabled.
+    fn may_be_outdated(
+        &self,
+        principal: &ApiResult<Principal>,
+        route: &Route,
+        header: Option<&[u8]>,
+        requester: &Requester<'_>,
+    ) -> bool {
+        if route.is_monitoring() || route.credentials() == Credentials::None {
+            return false;
+        }
+
+        match principal {
+            Ok(Principal::Board | Principal::AccessToken(_) | Principal::User(_)) => false,
+            Ok(Principal::Trusted) => header.is_some() && self.has_root_user(),
+            // A call without any credential may need none. If it does, `authorize` catches up.
+            Ok(Principal::Unauthenticated(_)) | Err(_) => {
+                route.credentials() != Credentials::Call
+                    || header.is_some()
+                    || requester.client_certificate().is_some()
+            }
+        }
+    }
+
+    /// Identifies the client while authentication is disabled.
+    fn trust_or_require_token(
+        &self,
+        route: &Route,
+        header: Option<&[u8]>,
+        requester: &Requester<'_>,
+    ) -> ApiResult<Principal> {
+        // The web UI's static files and login never need a token.
+        if route.credentials() == Credentials::None {
+            return Ok(Principal::Trusted);
+        }
+        if !self.needs_access_token(route, header, requester) {
+            self.anonymous_machines.record(route, requester);
+            return Ok(Principal::Trusted);
+        }
+
+        if let Some(credential) = access_token(route, header, requester)
+            && let Some(principal) = self.token_principal(credential)
+        {
+            return Ok(principal);
+        }
+
+        let error = if is_presented(route, header, requester) {
+            ApiError::wrong_credential()
+        } else {
+            ApiError::missing_credential()
+        };
 
         // etcd clients log in first, so the access token's name and secret may be in the body of
         // this request.
         let is_login =
             matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthenticateRequest>());
-        if is_login { Ok(unauthenticated(error)) } else { Err(error) }
+        if is_login { Ok(Principal::Unauthenticated(error)) } else { Err(error) }
     }
 
     /// While authentication is disabled, a client needs an access token in these cases:
@@ -95,15 +178,22 @@ impl Api {
         header: Option<&[u8]>,
         requester: &Requester<'_>,
     ) -> bool {
-        if self.presents_access_token(route, header, requester) {
-            return true;
-        }
-        if requester.is_restricted_tls() {
-            return requester.client_certificate().is_none();
-        }
+        let sends_kv_password = !requester.is_restricted_tls()
+            && matches!(route, Route::Key(_))
+            && header.is_some_and(is_basic);
 
-        let sends_kv_password = matches!(route, Route::Key(_)) && header.is_some_and(is_basic);
-        sends_kv_password || self.is_indirect(route, requester)
+        sends_kv_password
+            || !self.is_open(route, requester)
+            || self.presents_access_token(route, header, requester)
+    }
+
+    /// Returns whether the connection needs no credential while authentication is disabled.
+    fn is_open(&self, route: &Route, requester: &Requester<'_>) -> bool {
+        if requester.is_restricted_tls() {
+            requester.client_certificate().is_some()
+        } else {
+            !self.is_indirect(route, requester)
+        }
     }
 
     /// Tells whether the client is hidden behind a proxy or a health check, and so needs a credential
@@ -138,46 +228,20 @@ impl Api {
         }
     }
 
-    /// Returns the caller for an access token, or `None` if the credential is not valid.
-    pub(crate) fn token_caller(&self, credential: Credential) -> Option<Caller> {
-        let rights = self.member.auth().rights(&credential)?;
-        Some(Caller::AccessToken(Box::new(TokenGrant { credential, rights })))
-    }
-
-    /// Serves a request while authentication is enabled. Identifies the client, and ends a
-    /// long-running response if the client loses its permission.
-    pub(crate) async fn authenticate_and_serve(
-        &self,
-        route: Route,
-        exchange: &mut Exchange<'_>,
-    ) -> Result<(), Closed> {
-        let caller = self.authenticate(&route, &exchange.requester()).await;
-        match &caller {
-            // `self.member` is this request's own handle, and rejects writes until it is
-            // authorized. `None` allows them at any auth revision (the version of the users and
-            // roles), because access tokens do not depend on users.
-            Caller::AccessToken(_) => self.member.authorize(None),
-            Caller::Unauthenticated(error) if self.needs_login(&route, &exchange.requester()) => {
-                return send_unauthorized(&route, exchange, &as_401(error)).await;
-            }
-            _ => {}
-        }
-
-        if route.is_authorized_once() {
-            return self.serve(route, &caller, exchange).await;
-        }
-        self.serve_until_revoked(route, &caller, exchange).await
+    /// Returns `None` if the access token is not valid.
+    pub(super) fn token_principal(&self, credential: Credential) -> Option<Principal> {
+        let grant = self.member.auth().grant(credential)?;
+        Some(Principal::AccessToken(Box::new(grant)))
     }
 
     /// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints
     /// are open over plain HTTP, as in etcd, but not through a proxy or over restricted HTTPS.
-    fn needs_login(&self, route: &Route, requester: &Requester<'_>) -> bool {
+    pub(crate) fn needs_login(&self, route: &Route, requester: &Requester<'_>) -> bool {
         match route.credentials() {
-            Credentials::Header | Credentials::Cookie | Credentials::Consul => true,
-            Credentials::None | Credentials::Call => false,
             Credentials::Optional => {
                 requester.is_restricted_tls() || self.is_indirect(route, requester)
             }
+            credentials => credentials.is_required(),
         }
     }
 
@@ -188,13 +252,16 @@ impl Api {
     /// 3. A header that starts with `CONSOLE`: root on this board, see `console_login`.
     /// 4. A header that starts with `UNIT_SCHEME`: a service on this board, see `unit_login`.
     /// 5. A user's name and password, or a login token.
-    pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
-        let header = route_authorization(route, requester);
-        let header = header.as_deref();
+    async fn authenticate(
+        &self,
+        route: &Route,
+        header: Option<&[u8]>,
+        requester: &Requester<'_>,
+    ) -> Principal {
         if let Some(credential) = access_token(route, header, requester)
-            && let Some(caller) = self.token_caller(credential)
+            && let Some(principal) = self.token_principal(credential)
         {
-            return caller;
+            return principal;
         }
 
         let Some(header) = header else {
@@ -207,20 +274,14 @@ impl Api {
             return Box::pin(self.unit_login(token, requester)).await;
         }
 
-        let login = if is_basic(header) {
+        let session = if is_basic(header) {
             self.password_login(header).await
         } else if let Some(token) = parse_bearer(header) {
             self.verify_token(token).await
         } else {
             Err(AuthError::InvalidToken.into())
         };
-        match login {
-            Ok(login) => logged_in(login),
-            Err(error) => {
-                self.log_wrong_credential(requester);
-                unauthenticated(error)
-            }
-        }
+        user_or_error(session)
     }
 
     /// Identifies a client that has sent no credential header.
@@ -228,15 +289,12 @@ impl Api {
         &self,
         route: &Route,
         requester: &Requester<'_>,
-    ) -> Caller {
+    ) -> Principal {
         if route.credentials() == Credentials::Cookie
             && let Some(token) = user_token(requester)
         {
-            return match self.verify_token(token).await {
-                Ok(login) => logged_in(login),
-                // When the login expires, the web UI asks for the password again.
-                Err(error) => unauthenticated(error),
-            };
+            // When the login expires, the web UI asks for the password again.
+            return user_or_error(self.verify_token(token).await);
         }
 
         self.certificate_login(requester)
@@ -249,9 +307,9 @@ impl Api {
         route: &Route,
         proof: &[u8],
         requester: &Requester<'_>,
-    ) -> Caller {
+    ) -> Principal {
         let Route::Call(endpoint) = route else {
-            return unauthenticated(AuthError::InvalidToken.into());
+            return Principal::Unauthenticated(AuthError::InvalidToken.into());
         };
         let sets_password = endpoint.handles::<AuthUserChangePasswordRequest>();
         let is_allowed = sets_password
@@ -260,12 +318,12 @@ impl Api {
             || endpoint.handles::<LeaseRevokeRequest>();
         let is_local = requester.peer().is_loopback() && !requester.is_forwarded();
         if !is_allowed || !is_local {
-            return unauthenticated(AuthError::InvalidToken.into());
+            return Principal::Unauthenticated(AuthError::InvalidToken.into());
         }
 
         let is_proven = self.member.auth().verify_console_proof(proof).await;
         if !is_proven {
-            return unauthenticated(AuthError::InvalidToken.into());
+            return Principal::Unauthenticated(AuthError::InvalidToken.into());
         }
 
         if sets_password {
@@ -278,11 +336,11 @@ impl Api {
     }
 
     /// Checks the user name and password in a `Basic` header.
-    async fn password_login(&self, header: &[u8]) -> ApiResult<Login> {
+    async fn password_login(&self, header: &[u8]) -> ApiResult<UserSession> {
         let (user, password) = parse_basic(header).ok_or(AuthError::InvalidToken)?;
 
         match self.check_password(&user, password).await {
-            Ok(auth_revision) => Ok(Login { user, auth_revision }),
+            Ok(auth_revision) => Ok(UserSession::new(Login { user, auth_revision }, Expiry::Never)),
             // Keep the message of a failed login, but use status 401, which makes browsers prompt
             // again.
             Err(error) if error == AuthError::WrongPassword.into() => {
@@ -295,9 +353,9 @@ impl Api {
     /// Authenticates the user named in a certificate that `--trusted-ca-file` covers. A member's
     /// certificate never counts as a user, because anyone with a board's SD card could then act as
     /// that user.
-    fn certificate_login(&self, requester: &Requester<'_>) -> Caller {
+    fn certificate_login(&self, requester: &Requester<'_>) -> Principal {
         let Some(certificate) = requester.client_certificate() else {
-            return unauthenticated(login_required());
+            return Principal::Unauthenticated(ApiError::login_required());
         };
 
         let users = self.member.auth().users();
@@ -310,37 +368,27 @@ impl Api {
 
         let reason = "the client certificate's common name matches no user, or the certificate \
                       belongs to a member";
-        unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))
+        Principal::Unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))
     }
 }
 
-fn logged_in(login: Login) -> Caller {
-    Caller::User(Box::new(UserSession { login, reads: RefCell::default() }))
+fn is_presented(route: &Route, header: Option<&[u8]>, requester: &Requester<'_>) -> bool {
+    header.is_some() || access_token(route, header, requester).is_some()
 }
 
-fn unauthenticated(error: ApiError) -> Caller {
-    Caller::Unauthenticated(Box::new(error))
+fn user_or_error(session: ApiResult<UserSession>) -> Principal {
+    match session {
+        Ok(session) => Principal::User(Box::new(session)),
+        Err(error) => Principal::Unauthenticated(error),
+    }
 }
 
-fn login_required() -> ApiError {
-    let reason = "authentication is enabled. Use `--user NAME:PASSWORD`, `curl -u`, or an access \
-                  token from `solder access new`";
-    ApiError::from(AuthError::UserNameEmpty).because(reason)
+fn logged_in(login: Login) -> Principal {
+    Principal::User(Box::new(UserSession::new(login, Expiry::Never)))
 }
 
 /// A client with a limited token can choose the URL of a health check, so the check must bring its
 /// own credential. Even the status of a GET reveals whether a key exists.
 fn is_check_beyond_monitoring(route: &Route, requester: &Requester<'_>) -> bool {
-    requester.is_health_check() && !matches!(route, Route::Probe(_) | Route::Metrics)
-}
-
-/// Converts the error for a missing credential to status 401, which makes browsers prompt for a
-/// password.
-fn as_401(error: &ApiError) -> ApiError {
-    // `UserNameEmpty` is etcd's error for a missing credential.
-    if error.cause == Some(AuthError::UserNameEmpty.into()) {
-        ApiError::from(AuthError::InvalidToken).with_explanation(error.explanation.clone())
-    } else {
-        error.clone()
-    }
+    requester.is_health_check() && !route.is_monitoring()
 }

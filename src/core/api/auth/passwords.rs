@@ -22,8 +22,8 @@ use solder_base::tls::Clock;
 use solder_base::types::{AuthError, PasswordHash};
 use solder_cluster::access::Login;
 use solder_cluster::auth::{self, Jwt, JwtCache, LoginLimiter, PasswordCache, password};
-use solder_cluster::clock;
 
+use super::user_session::{Expiry, UserSession};
 use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
 
@@ -159,32 +159,38 @@ impl Api {
         token.map_err(ApiError::unknown)
     }
 
-    /// Returns the login that a token belongs to. Fails if the token is invalid or has expired.
-    pub(crate) async fn verify_token(&self, token: &str) -> ApiResult<Login> {
-        let login = match &self.passwords.jwt {
-            Some(jwt) => self.verify_jwt(jwt, token, unix_time()?),
+    /// Returns the session of the user whose token this is. Fails if the token is invalid or has
+    /// expired.
+    pub(super) async fn verify_token(&self, token: &str) -> ApiResult<UserSession> {
+        let session = match &self.passwords.jwt {
+            Some(jwt) => self.verify_jwt(jwt, token)?,
             None => {
-                self.member.auth().verify_login_token(token, self.passwords.options.token_ttl).await
+                let login = self.use_simple_token(token).await?;
+                UserSession::new(login, Expiry::WhenUnused(token.to_owned()))
             }
         };
-        let login = login.ok_or(AuthError::InvalidToken)?;
 
-        // The user may have been deleted, or the password changed, since the token was issued.
-        if !self.member.auth().users().is_login_valid(&login.user, login.auth_revision) {
-            return Err(AuthError::InvalidToken.into());
-        }
-        Ok(login)
+        // The token may have expired in the cache, the user may have been deleted, or the password
+        // may have changed.
+        session.check_held(&self.member.auth().users())?;
+        Ok(session)
     }
 
-    fn verify_jwt(&self, jwt: &Jwt, token: &str, now: Duration) -> Option<Login> {
-        let cache = &self.passwords.verified_jwts;
-        let verified = cache.borrow_mut().get_or_verify(token, || jwt.verify(token, now))?;
+    /// Returns the login of a simple token, and extends its lifetime.
+    pub(super) async fn use_simple_token(&self, token: &str) -> ApiResult<Login> {
+        let ttl = self.passwords.options.token_ttl;
+        let login = self.member.auth().verify_login_token(token, ttl).await;
+        Ok(login.ok_or(AuthError::InvalidToken)?)
+    }
 
-        // A cached token may have expired since it was verified.
-        if clock::uptime() >= verified.ends_at_uptime {
-            return None;
-        }
-        Some(Login { user: verified.user, auth_revision: verified.auth_revision })
+    fn verify_jwt(&self, jwt: &Jwt, token: &str) -> ApiResult<UserSession> {
+        let now = unix_time()?;
+        let mut cache = self.passwords.verified_jwts.borrow_mut();
+        let verified = cache.get_or_verify(token, || jwt.verify(token, now));
+        let verified = verified.ok_or(AuthError::InvalidToken)?;
+
+        let login = Login { user: verified.user, auth_revision: verified.auth_revision };
+        Ok(UserSession::new(login, Expiry::At(verified.ends_at_uptime)))
     }
 
     /// Verifies a password, and returns the auth revision at which it was correct.

@@ -18,82 +18,31 @@
 //! - A client with an access token may do what the token allows.
 //! - Any other client has to log in.
 //!
-//! `authorize` passes the decision to `token_rights` or `user_roles`. A long-running response, such
-//! as a watch, ends when `wait_for_revocation` returns.
-
-use std::cell::RefCell;
-use std::future;
+//! `authorize` passes the decision to `token_rights` or `user_roles`.
 
 use solder_base::types::{Bytes, KeyRange, LeaseId, RangeEnd};
-use solder_cluster::access::Login;
-use solder_cluster::auth::{Credential, Need, Rights};
+use solder_cluster::auth::Need;
 
+use super::caller::{Caller, Principal};
 use super::requirements::{LeaseAccess, Needs, UserRule};
 use crate::Api;
-use crate::codec::{ApiError, ApiResult};
-
-/// The client of a request.
-///
-/// `Display` describes the client in log messages.
-#[derive(derive_more::Display)]
-#[display("a client without a credential")]
-pub enum Caller {
-    /// Needs no credential.
-    Trusted,
-    /// Has sent a valid access token.
-    #[display("access token {}", _0.credential.token_name())]
-    AccessToken(Box<TokenGrant>),
-    /// Is logged in as an etcd user.
-    #[display("user {}", _0.login.user)]
-    User(Box<UserSession>),
-    /// A client that needs a credential and has not sent a valid one. Holds the error to return.
-    Unauthenticated(Box<ApiError>),
-}
-
-impl Caller {
-    /// Records that the request no longer reads a range for which it was authorized. Otherwise a
-    /// stream would collect the ranges of all watches that it has ever had.
-    pub(crate) fn end_read(&self, range: &KeyRange) {
-        let Caller::User(user) = self else { return };
-
-        let mut reads = user.reads.borrow_mut();
-        if let Some(index) = reads.iter().rposition(|read| read == range) {
-            reads.swap_remove(index);
-        }
-        if reads.len() < reads.capacity() / 4 {
-            reads.shrink_to_fit();
-        }
-    }
-}
-
-/// A valid access token and its rights.
-pub struct TokenGrant {
-    pub credential: Credential,
-    pub rights: Rights,
-}
-
-/// A logged-in user, for the duration of one request.
-pub struct UserSession {
-    pub login: Login,
-    /// The ranges that this request reads. The user needs read permission for them until the
-    /// request ends.
-    pub(super) reads: RefCell<Vec<KeyRange>>,
-}
+use crate::codec::ApiResult;
 
 impl Api {
-    /// Decides whether `caller` may make a request with these needs. A trusted client always may.
-    /// An unauthenticated client may only make the calls that need no login.
-    ///
-    /// For a user, success also enables the request's writes: see `authorize_user`.
+    /// Decides whether `caller` may make a request with these needs. Success enables the request's
+    /// writes, and the request then ends if the caller loses the permission.
     pub async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
-        match caller {
-            Caller::Trusted => Ok(()),
-            Caller::AccessToken(grant) => self.authorize_token(grant, needs).await,
-            // Boxed, because most requests never come here.
-            Caller::User(user) => Box::pin(self.authorize_user(user, needs)).await,
-            Caller::Unauthenticated(_) if needs.user_rule == UserRule::NoLogin => Ok(()),
-            Caller::Unauthenticated(error) => Err(ApiError::clone(error)),
+        if let Principal::AccessToken(grant) = &caller.principal {
+            self.check_rights(caller)?;
+            caller.mark_authorized();
+            return self.authorize_token(grant, needs).await;
         }
+
+        if needs.user_rule == UserRule::NoLogin || self.pass_if_trusted(caller) {
+            return Ok(());
+        }
+        // Boxed, because most requests never come here.
+        Box::pin(self.authorize_with_latest_roles(caller, &needs)).await
     }
 
     /// Like `authorize`, but does not compute the needs for a trusted client.
@@ -102,10 +51,46 @@ impl Api {
         caller: &Caller,
         needs: impl FnOnce() -> Needs,
     ) -> ApiResult {
-        match caller {
-            Caller::Trusted => Ok(()),
-            // Boxed, because most requests never come here.
-            _ => Box::pin(self.authorize(caller, needs())).await,
+        if self.pass_if_trusted(caller) {
+            return Ok(());
+        }
+        // Boxed, because most requests never come here.
+        Box::pin(self.authorize(caller, needs())).await
+    }
+
+    /// Authorizes a client that has needed no credential, and still needs none.
+    fn pass_if_trusted(&self, caller: &Caller) -> bool {
+        let is_trusted = caller.is_trusted() && self.check_rights(caller).is_ok();
+        if is_trusted {
+            caller.mark_authorized();
+        }
+        is_trusted
+    }
+
+    /// The client may just have received the permission through another board. So this board
+    /// catches up before it denies a request.
+    async fn authorize_with_latest_roles(&self, caller: &Caller, needs: &Needs) -> ApiResult {
+        let changes_before = self.member.auth().change_count();
+        let Err(error) = self.authorize_with_known_roles(caller, needs).await else {
+            return Ok(());
+        };
+
+        if !caller.has_caught_up.replace(true) {
+            self.try_to_catch_up().await;
+        }
+        if self.member.auth().change_count() == changes_before {
+            return Err(error);
+        }
+        self.authorize_with_known_roles(caller, needs).await
+    }
+
+    async fn authorize_with_known_roles(&self, caller: &Caller, needs: &Needs) -> ApiResult {
+        self.check_rights(caller)?;
+        caller.mark_authorized();
+
+        match caller.user() {
+            Some(user) if self.member.auth().is_enabled() => self.authorize_user(user, needs).await,
+            _ => Ok(()),
         }
     }
 
@@ -117,7 +102,7 @@ impl Api {
     /// Returns the parts of `prefix` that the client may list, as sorted and disjoint prefixes.
     /// Fails if there are none. A user must be allowed to read the whole prefix.
     pub async fn readable_under(&self, caller: &Caller, prefix: &[u8]) -> ApiResult<Vec<Bytes>> {
-        if let Caller::AccessToken(grant) = caller {
+        if let Some(grant) = caller.access_token() {
             let readable = grant.rights.readable_under(prefix);
             if !readable.is_empty() {
                 return Ok(readable);
@@ -133,20 +118,6 @@ impl Api {
     pub async fn authorize_put(&self, caller: &Caller, key: &[u8], value: &[u8]) -> ApiResult {
         let needs = self.guarded_keys.put_needs(key, value);
         self.authorize(caller, needs).await
-    }
-
-    /// Waits until the client's credential becomes invalid, or no longer permits what this request
-    /// reads.
-    pub(crate) async fn wait_for_revocation(&self, caller: &Caller) {
-        match caller {
-            Caller::AccessToken(grant) => {
-                self.member.auth().wait_rights_changed(&grant.credential, &grant.rights).await;
-            }
-            Caller::User(user) => {
-                self.member.auth().wait_while_users(|users| user.is_valid(users)).await
-            }
-            Caller::Trusted | Caller::Unauthenticated(_) => future::pending().await,
-        }
     }
 
     /// Searches the keys of the leases for a key that a limited client may not use, and returns the

@@ -31,7 +31,7 @@ pub enum LeaseAccess {
 }
 
 /// The requirement for etcd users, where it differs from the requirement for access tokens.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum UserRule {
     /// The user's roles must cover `Needs::needs` and the keys of `Needs::leases`.
     #[default]
@@ -44,6 +44,8 @@ pub enum UserRule {
     RootRole,
     /// The user must be allowed to read the keys of all leases.
     EveryLease,
+    /// The user must be allowed to read at least one key of this range.
+    ReadsAny(KeyRange),
     /// The client must be this user, or have the root role.
     User(String),
     /// The user must have this role or the root role.
@@ -118,6 +120,7 @@ impl fmt::Display for Needs {
             UserRule::Login => "; users: a login",
             UserRule::RootRole => "; users: the role root",
             UserRule::EveryLease => "; users: read the keys of all leases",
+            UserRule::ReadsAny(_) => "; users: read one of the keys",
             UserRule::User(_) => "; users: be this user",
             UserRule::Role(_) => "; users: have this role",
         };

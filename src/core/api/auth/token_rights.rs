@@ -2,9 +2,10 @@
 //! keys.
 
 use solder_base::types::{AuthError, Error};
+use solder_cluster::access::TokenGrant;
 use solder_cluster::auth::{Need, Rights};
+use solder_cluster::member::Authority;
 
-use super::permission::TokenGrant;
 use super::requirements::Needs;
 use crate::Api;
 use crate::codec::{ApiError, ApiResult, Code};
@@ -19,11 +20,7 @@ impl Api {
     /// 3. The request writes no key that an extension reserves, such as an output's limit.
     /// 4. A token for switching devices commands only the devices that are meant for it.
     pub(super) async fn authorize_token(&self, grant: &TokenGrant, needs: Needs) -> ApiResult {
-        // A client can send its headers, and the request itself only after the revocation.
-        if self.member.auth().rights(&grant.credential).is_none() {
-            let is_presented = true;
-            return Err(ApiError::no_credential(is_presented));
-        }
+        self.member.set_authority(Authority::AccessToken);
         if grant.rights.is_unrestricted() {
             return Ok(());
         }

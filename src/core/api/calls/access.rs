@@ -142,7 +142,7 @@ impl UnaryHandler for rpc::AccessEndRequest {
 async fn delete_key(api: &Api, key: &Bytes) -> ApiResult {
     let delete = DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false };
     // The client may have revoked its own token.
-    api.write(&Caller::Trusted, Command::DeleteRange(delete)).await?;
+    api.write(&Caller::board(), Command::DeleteRange(delete)).await?;
     Ok(())
 }
 

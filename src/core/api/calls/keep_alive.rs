@@ -13,8 +13,8 @@ use solder_base::types::{Error, LeaseId};
 use solder_client::rpc::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 
 use super::{
-    Api, ApiResult, Caller, Closed, Code, HandlerResult, LeaseAccess, Need, Needs, StreamHandler,
-    StreamingCall,
+    Api, ApiError, ApiResult, Caller, Closed, Code, HandlerResult, LeaseAccess, Need, Needs,
+    StreamHandler, StreamingCall,
 };
 use crate::codec::Deadline;
 
@@ -140,9 +140,19 @@ async fn serve_batch(
 }
 
 async fn renew(api: &Api, caller: &Caller, leases: &[LeaseId]) -> ApiResult<Vec<Option<i64>>> {
-    if let Err(error) = api.authorize_with(caller, || renewal_needs(leases)).await {
-        return Err(error.without_explanation());
-    }
+    caller.begin_message();
+    let authorizing = api.authorize_with(caller, || renewal_needs(leases));
+
+    // The leader renews a lease without a log entry, so the store cannot reject the renewal. If
+    // this board catches up with a revocation, the stream ends here.
+    let catching_up =
+        async { if api.may_have_lost_rights(caller) { api.catch_up().await } else { Ok(()) } };
+
+    // Authorizing may need a read barrier too, and both then share one round trip.
+    let (authorized, caught_up) = future::zip(authorizing, catching_up).await;
+    authorized.map_err(ApiError::without_explanation)?;
+    caught_up?;
+
     Ok(api.member.leases().keep_all_alive(leases).await?)
 }
 

@@ -21,11 +21,12 @@ impl UnaryHandler for rpc::LeaseGrantRequest {
         Needs::of(Need::Mutate).using_quota()
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseGrantResponse> {
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::LeaseGrantResponse> {
         if self.ttl > limits::LEASE_TTL_MAX_S {
             return Err(Error::LeaseTtlTooLarge.into());
         }
 
+        caller.begin_write();
         let granted = api.member.leases().grant(LeaseId(self.id), self.ttl).await;
         let (id, ttl) = granted.map_err(ApiError::from_write)?;
 
@@ -43,7 +44,8 @@ impl UnaryHandler for rpc::LeaseRevokeRequest {
         Needs::of(Need::Mutate).with_lease(self.id, LeaseAccess::Write)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseRevokeResponse> {
+    async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::LeaseRevokeResponse> {
+        caller.begin_write();
         api.member.leases().revoke(LeaseId(self.id)).await.map_err(ApiError::from_write)?;
         Ok(rpc::LeaseRevokeResponse { header: Some(api.header()) })
     }
@@ -56,8 +58,14 @@ impl UnaryHandler for rpc::LeaseTimeToLiveRequest {
     }
 
     /// The remaining time of an unknown lease is -1.
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
+    async fn serve(
+        self,
+        api: &Api,
+        caller: &Caller,
+    ) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
         let found = api.member.leases().time_to_live(LeaseId(self.id), self.keys).await?;
+        // This board may only now have learned of some of the keys.
+        api.authorize_with(caller, || self.needs()).await?;
 
         let mut response = rpc::LeaseTimeToLiveResponse {
             header: Some(api.header()),

@@ -281,10 +281,10 @@ impl StreamHandler for v3_6::FullSnapshotRequest {
             SnapshotScope::Full
         } else {
             let authorized = api.authorize_with(caller, || request.needs()).await;
-            authorized.map_err(|error| match caller {
+            authorized.map_err(|error| match caller.access_token() {
                 // etcd has no access tokens, so their errors can have extra fields.
-                Caller::AccessToken(_) => error,
-                _ => error.without_explanation(),
+                Some(_) => error,
+                None => error.without_explanation(),
             })?;
             snapshot_scope(api, &request)?
         };

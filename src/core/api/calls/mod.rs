@@ -120,12 +120,23 @@ pub struct Endpoint {
     /// A learner also serves this call, although its data may be stale. If the cluster chooses its
     /// voters automatically, learners serve all calls regardless.
     serves_on_learners: bool,
-    /// Permissions are checked once at the start, not for as long as the call runs. Writes are
-    /// checked again on apply.
-    is_authorized_once: bool,
+    effect: Effect,
     /// The call waits in a lock or election queue and handles its own timeout. It has to leave the
     /// queue, so that the next waiter is not blocked by a client that has given up.
     is_queued: bool,
+}
+
+/// What a unary call affects. That decides whether this board must catch up with the cluster before
+/// it can trust its users and tokens. See `auth::revocation`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    /// The call only reads, or writes keys and leases.
+    Data,
+    /// The call acts on one board or hands out a credential, and works without a quorum.
+    Board,
+    /// The call changes members, settings, users or tokens. Once started, it runs to its end, so
+    /// that a client that revokes its own access token gets the response.
+    Cluster,
 }
 
 #[derive(Clone, Copy)]
@@ -135,8 +146,13 @@ enum HandlerFn {
 }
 
 /// Serves a unary call, given the body of its request.
-type UnaryFn =
-    for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
+type UnaryFn = for<'a> fn(
+    &'a Api,
+    &'a Caller,
+    Effect,
+    Vec<u8>,
+    &'a mut Responder<'_, '_>,
+) -> HandlerFuture<'a>;
 
 /// Serves a streaming call, which reads its own requests.
 type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
@@ -147,8 +163,8 @@ type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
 /// Returns the endpoint of the unary call whose request type is `C`.
 const fn unary<C: RawUnaryHandler + 'static>() -> Endpoint {
-    let serve: UnaryFn = |api, caller, body, responder| {
-        Box::pin(serve::handle_unary::<C>(api, caller, body, responder))
+    let serve: UnaryFn = |api, caller, effect, body, responder| {
+        Box::pin(serve::handle_unary::<C>(api, caller, effect, body, responder))
     };
     endpoint::<C, C::Response>(C::TARGET, HandlerFn::Unary(serve), || C::default().needs())
 }
@@ -164,8 +180,6 @@ const fn endpoint<Request: Value, Response: Value>(
     handler: HandlerFn,
     needs: fn() -> Needs,
 ) -> Endpoint {
-    let is_authorized_once = matches!(handler, HandlerFn::Unary(_));
-
     Endpoint {
         target,
         alias: None,
@@ -174,7 +188,7 @@ const fn endpoint<Request: Value, Response: Value>(
         request_schema: Request::api_schema,
         response_schema: Response::api_schema,
         serves_on_learners: false,
-        is_authorized_once,
+        effect: Effect::Data,
         is_queued: false,
     }
 }
@@ -188,9 +202,12 @@ impl Endpoint {
         Endpoint { serves_on_learners: true, ..self }
     }
 
-    /// Marks a call that may run for a long time, during which the client may lose its permission.
-    const fn long_running(self) -> Endpoint {
-        Endpoint { is_authorized_once: false, ..self }
+    const fn affects_board(self) -> Endpoint {
+        Endpoint { effect: Effect::Board, ..self }
+    }
+
+    const fn affects_cluster(self) -> Endpoint {
+        Endpoint { effect: Effect::Cluster, ..self }
     }
 
     /// Marks a call that waits in a queue. It notices a revocation itself, because it must leave
@@ -199,8 +216,8 @@ impl Endpoint {
         Endpoint { is_queued: true, ..self }
     }
 
-    pub(crate) fn is_authorized_once(&self) -> bool {
-        self.is_authorized_once
+    pub(crate) fn is_unary(&self) -> bool {
+        matches!(self.handler, HandlerFn::Unary(_))
     }
 
     /// Returns whether the call can stay open indefinitely.
@@ -215,47 +232,46 @@ impl Endpoint {
 }
 
 static CALLS: &[Endpoint] = &[
-    // A linearizable read waits until this member has applied all acknowledged writes.
-    unary::<rpc::RangeRequest>().on_learners().long_running(),
+    unary::<rpc::RangeRequest>().on_learners(),
     unary::<rpc::PutRequest>(),
     unary::<rpc::DeleteRangeRequest>(),
     unary::<rpc::TxnRequest>(),
-    unary::<rpc::CompactionRequest>(),
+    unary::<rpc::CompactionRequest>().affects_cluster(),
     stream::<rpc::WatchRequest>(),
     unary::<rpc::LeaseGrantRequest>(),
     unary::<rpc::LeaseRevokeRequest>().with_alias("/v3/kv/lease/revoke"),
     stream::<rpc::LeaseKeepAliveRequest>(),
     unary::<rpc::LeaseTimeToLiveRequest>().with_alias("/v3/kv/lease/timetolive"),
     unary::<rpc::LeaseLeasesRequest>().with_alias("/v3/kv/lease/leases"),
-    unary::<rpc::MemberAddRequest>(),
-    unary::<rpc::MemberEndRequest>(),
-    unary::<rpc::MemberUpdateRequest>(),
-    unary::<rpc::MemberPromoteRequest>(),
+    unary::<rpc::MemberAddRequest>().affects_cluster(),
+    unary::<rpc::MemberEndRequest>().affects_cluster(),
+    unary::<rpc::MemberUpdateRequest>().affects_cluster(),
+    unary::<rpc::MemberPromoteRequest>().affects_cluster(),
     unary::<rpc::MemberListRequest>(),
-    unary::<rpc::MemberRenewKeyRequest>(),
-    unary::<rpc::MemberRenewKeyOfRequest>(),
+    unary::<rpc::MemberRenewKeyRequest>().affects_cluster(),
+    unary::<rpc::MemberRenewKeyOfRequest>().affects_cluster(),
     unary::<rpc::ClusterSettingsRequest>(),
-    unary::<rpc::ClusterSetRequest>(),
+    unary::<rpc::ClusterSetRequest>().affects_cluster(),
     unary::<rpc::ClusterRolesRequest>(),
     unary::<rpc::ClusterIdentityRequest>(),
     unary::<rpc::ClusterPositionsRequest>(),
-    unary::<rpc::InviteRequest>(),
+    unary::<rpc::InviteRequest>().affects_cluster(),
     unary::<rpc::InviteListRequest>(),
-    unary::<rpc::InviteRevokeRequest>(),
-    unary::<rpc::AccessNewRequest>(),
-    unary::<rpc::AccessScopedRequest>(),
+    unary::<rpc::InviteRevokeRequest>().affects_cluster(),
+    unary::<rpc::AccessNewRequest>().affects_cluster(),
+    unary::<rpc::AccessScopedRequest>().affects_cluster(),
     unary::<rpc::AccessListRequest>(),
-    unary::<rpc::AccessEndRequest>(),
-    unary::<rpc::AccessOwnRequest>(),
-    unary::<rpc::AlarmRequest>(),
+    unary::<rpc::AccessEndRequest>().affects_cluster(),
+    unary::<rpc::AccessOwnRequest>().affects_board(),
+    unary::<rpc::AlarmRequest>().affects_cluster(),
     unary::<rpc::v3_6::StatusRequest>().on_learners(),
     unary::<rpc::ConditionsRequest>().on_learners(),
-    unary::<rpc::DefragmentRequest>(),
+    unary::<rpc::DefragmentRequest>().affects_board(),
     unary::<rpc::HashRequest>(),
     unary::<rpc::v3_6::HashKVRequest>(),
     stream::<rpc::v3_6::FullSnapshotRequest>().on_learners(),
-    unary::<rpc::MoveLeaderRequest>(),
-    unary::<rpc::RelayRequest>(),
+    unary::<rpc::MoveLeaderRequest>().affects_board(),
+    unary::<rpc::RelayRequest>().affects_board(),
     unary::<rpc::DowngradeRequest>(),
     unary::<rpc::LockRequest>().queued(),
     unary::<rpc::UnlockRequest>(),
@@ -265,22 +281,22 @@ static CALLS: &[Endpoint] = &[
     stream::<rpc::LeaderRequest>(),
     unary::<rpc::ResignRequest>(),
     unary::<rpc::AuthStatusRequest>(),
-    unary::<rpc::AuthEnableRequest>(),
-    unary::<rpc::AuthDisableRequest>(),
-    unary::<rpc::AuthenticateRequest>(),
-    unary::<rpc::AuthUserAddRequest>(),
+    unary::<rpc::AuthEnableRequest>().affects_cluster(),
+    unary::<rpc::AuthDisableRequest>().affects_cluster(),
+    unary::<rpc::AuthenticateRequest>().affects_board(),
+    unary::<rpc::AuthUserAddRequest>().affects_cluster(),
     unary::<rpc::AuthUserGetRequest>(),
     unary::<rpc::AuthUserListRequest>(),
-    unary::<rpc::AuthUserDeleteRequest>(),
-    unary::<rpc::AuthUserChangePasswordRequest>(),
-    unary::<rpc::AuthUserGrantRoleRequest>(),
-    unary::<rpc::AuthUserRevokeRoleRequest>(),
-    unary::<rpc::AuthRoleAddRequest>(),
+    unary::<rpc::AuthUserDeleteRequest>().affects_cluster(),
+    unary::<rpc::AuthUserChangePasswordRequest>().affects_cluster(),
+    unary::<rpc::AuthUserGrantRoleRequest>().affects_cluster(),
+    unary::<rpc::AuthUserRevokeRoleRequest>().affects_cluster(),
+    unary::<rpc::AuthRoleAddRequest>().affects_cluster(),
     unary::<rpc::AuthRoleGetRequest>(),
     unary::<rpc::AuthRoleListRequest>(),
-    unary::<rpc::AuthRoleDeleteRequest>(),
-    unary::<rpc::AuthRoleGrantPermissionRequest>(),
-    unary::<rpc::AuthRoleRevokePermissionRequest>(),
+    unary::<rpc::AuthRoleDeleteRequest>().affects_cluster(),
+    unary::<rpc::AuthRoleGrantPermissionRequest>().affects_cluster(),
+    unary::<rpc::AuthRoleRevokePermissionRequest>().affects_cluster(),
     unary::<rpc::HealthCheckRequest>().on_learners(),
     stream::<rpc::HealthCheckRequest>().on_learners(),
 ];

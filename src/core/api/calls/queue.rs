@@ -89,6 +89,8 @@ impl Api {
         let write = async |txn| self.write(caller, Command::Txn(txn)).await;
         match Contender::enqueue(&self.member, name, lease, value, write).await {
             Ok(position) => {
+                // The entry notices a revocation itself, because it must leave the queue then.
+                caller.commit();
                 Ok(QueueEntry { api: self, caller, position, lease, is_implicit_lease })
             }
             Err(error) => {
@@ -183,9 +185,7 @@ impl QueueEntry<'_> {
         let interrupted = async { WaitOutcome::Interrupted(responder.interrupted().await) };
         let expired = async { WaitOutcome::Expired(finished(&mut deadline).await) };
         let revoked = Box::pin(async {
-            self.api.wait_for_revocation(self.caller).await;
-            let is_presented = true;
-            WaitOutcome::Expired(ApiError::no_credential(is_presented))
+            WaitOutcome::Expired(self.api.wait_for_revocation(self.caller).await)
         });
 
         or(revoked, or(first, or(interrupted, expired))).await

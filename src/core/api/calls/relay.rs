@@ -77,7 +77,7 @@ async fn run(
     request: RelayRequest,
     read_metrics: fn(&Api) -> String,
 ) -> HandlerResult<RelayResponse> {
-    let caller = &Caller::Trusted;
+    let caller = &Caller::board();
     let mut response = RelayResponse::default();
 
     match request.action {

@@ -9,8 +9,9 @@ use solder_http::{BodyError, Exchange, WebSocket};
 
 use super::counters::CallGuard;
 use super::{
-    Api, ApiError, ApiResult, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn,
-    HandlerResult, RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
+    Api, ApiError, ApiResult, Caller, Closed, Code, Effect, Endpoint, HandlerError, HandlerFn,
+    HandlerFuture, HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall,
+    UnaryFn,
 };
 #[cfg(feature = "grpc")]
 use crate::codec::GrpcCall;
@@ -20,6 +21,7 @@ use crate::codec::{Deadline, send_error};
 pub(super) async fn handle_unary<C: RawUnaryHandler>(
     api: &Api,
     caller: &Caller,
+    effect: Effect,
     body: Vec<u8>,
     responder: &mut Responder<'_, '_>,
 ) -> HandlerResult {
@@ -27,7 +29,14 @@ pub(super) async fn handle_unary<C: RawUnaryHandler>(
     // Free the body now, because the call may wait for a long time.
     drop(body);
 
-    let result = match api.authorize_with(caller, || request.needs_under(&api.guarded_keys)).await {
+    let needs = || request.needs_under(&api.guarded_keys);
+    let authorized = match effect {
+        Effect::Data => api.authorize_with(caller, needs).await,
+        // Boxed, because these calls are rare.
+        Effect::Board => Box::pin(authorize_for_board(api, caller, needs())).await,
+        Effect::Cluster => Box::pin(authorize_for_cluster(api, caller, &needs)).await,
+    };
+    let result = match authorized {
         Ok(()) => request.serve(api, caller, responder).await,
         Err(error) => Err(error.into()),
     };
@@ -37,6 +46,23 @@ pub(super) async fn handle_unary<C: RawUnaryHandler>(
         service::LOCK | service::ELECTION => error.map(ApiError::for_lock_service),
         _ => error,
     })
+}
+
+async fn authorize_for_board(api: &Api, caller: &Caller, needs: Needs) -> ApiResult {
+    if api.may_have_lost_rights(caller) {
+        api.try_to_catch_up().await;
+    }
+    api.authorize(caller, needs).await
+}
+
+async fn authorize_for_cluster(api: &Api, caller: &Caller, needs: &dyn Fn() -> Needs) -> ApiResult {
+    // A client that lacks the permission learns that even without a quorum.
+    api.authorize(caller, needs()).await?;
+
+    api.catch_up().await?;
+    api.authorize(caller, needs()).await?;
+    caller.commit();
+    Ok(())
 }
 
 /// A request whose headers have been read.
@@ -248,7 +274,9 @@ impl PendingCall<'_> {
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),
             Ok(()) => {
-                let serving = serve(self.api, self.caller, body, &mut responder);
+                let effect = self.endpoint.effect;
+                let serving = serve(self.api, self.caller, effect, body, &mut responder);
+                let serving = self.while_authorized(serving);
                 // A queued call (a lock or a campaign) handles its own timeout, because it has to
                 // leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
@@ -269,6 +297,15 @@ impl PendingCall<'_> {
 
         let result = result.map_err(|failure| failure.map(|error| self.api.explain(error)));
         responder.finish(result).await
+    }
+
+    /// Ends a unary handler if its client loses a right.
+    async fn while_authorized(&self, serving: HandlerFuture<'_>) -> HandlerResult {
+        // A write can wait for its turn, for example if it is large, and must not outlast its token.
+        if self.caller.access_token().is_some() {
+            return Box::pin(self.api.while_authorized(self.caller, serving)).await?;
+        }
+        self.api.check_each_poll(self.caller, serving).await?
     }
 
     /// Runs a stream handler. If the handler fails or the call expires, ends the stream with the

@@ -86,7 +86,7 @@ impl UnaryHandler for rpc::AuthenticateRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
         let credential = Credential::from_parts(self.name.clone(), &self.password);
         if let Some(credential) = &credential
-            && api.token_caller(credential.clone()).is_some()
+            && api.member.auth().grant(credential.clone()).is_some()
         {
             let token = credential.to_token();
             return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token });
@@ -94,7 +94,7 @@ impl UnaryHandler for rpc::AuthenticateRequest {
 
         // After the error "authentication is not enabled", etcd's clients would continue without a
         // credential.
-        let has_wrong_token = matches!(caller, Caller::Unauthenticated(_))
+        let has_wrong_token = caller.is_unauthenticated()
             || api.is_meant_as_access_token(&self.name, credential.is_some());
         if has_wrong_token && !api.member.auth().users().is_enabled {
             return Err(AuthError::WrongPassword.into());

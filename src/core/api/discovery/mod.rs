@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use solder_base::types::{Error, limits};
 use solder_cluster::auth::Need;
+use solder_cluster::member::Authority;
 use solder_http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
 
 use self::error::{DiscoveryError, DiscoveryResult, V2Error, V2ErrorKind};
@@ -98,10 +99,9 @@ pub(super) async fn handle(
 ) -> Result<(), Closed> {
     let is_open_path = matches!(path, DiscoveryPath::Token(..)) || api.options.discovery.public;
     let is_plain_anonymous =
-        matches!(caller, Caller::Unauthenticated(_)) && !exchange.requester().is_restricted_tls();
+        caller.is_unauthenticated() && !exchange.requester().is_restricted_tls();
     if is_open_path && is_plain_anonymous {
-        // `None` exempts this request's writes from the store's authentication check.
-        api.member.authorize(None);
+        api.member.set_authority(Authority::Board);
     } else if let Err(error) = api.require(caller, Need::Admin).await {
         return send_error(exchange, &error).await;
     }

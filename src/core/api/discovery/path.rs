@@ -22,7 +22,7 @@ pub(super) const SIZE_PATH: &str = "_config/size";
 
 /// A parsed discovery path.
 #[derive(Clone, Debug, PartialEq)]
-pub enum DiscoveryPath {
+pub(crate) enum DiscoveryPath {
     New,
     /// A token and the path under it: empty (the token itself), `_config/size`, or a member ID.
     Token(Token, String),

@@ -44,7 +44,7 @@ pub(super) async fn register<'m>(
 
         // The transaction fails if the registry has changed since it was read.
         let outcome =
-            api.write_txn(&Caller::Trusted, registry.register_txn(token, id, value)).await?;
+            api.write_txn(&Caller::board(), registry.register_txn(token, id, value)).await?;
         if outcome.succeeded {
             return Ok(RegistryNode { name: id, value, index: registry.index() + 1 });
         }

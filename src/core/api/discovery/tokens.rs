@@ -122,7 +122,7 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
         failure: Vec::new(),
     };
 
-    let outcome = api.write_txn(&Caller::Trusted, txn).await?;
+    let outcome = api.write_txn(&Caller::board(), txn).await?;
     assert!(outcome.succeeded, "two random 128-bit tokens collided");
     Ok(())
 }

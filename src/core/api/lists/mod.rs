@@ -25,7 +25,7 @@ pub use self::memory::SharedList;
 use self::queue::BuildQueue;
 pub use self::response::{List, ListBody};
 use crate::Api;
-use crate::auth::Caller;
+use crate::auth::{Caller, Principal};
 use crate::codec::{ApiResult, HandlerResult};
 use crate::pacer::Pacer;
 
@@ -143,18 +143,18 @@ impl Api {
     }
 
     async fn audience(&self, caller: &Caller) -> Audience {
-        match caller {
-            Caller::Trusted => Audience::Trusted,
-            Caller::AccessToken(grant) => Audience::Token {
+        match &caller.principal {
+            Principal::Board | Principal::Trusted => Audience::Trusted,
+            Principal::AccessToken(grant) => Audience::Token {
                 name: grant.credential.token_name().to_owned(),
                 rights: grant.rights.clone(),
             },
             // An outdated login must not share the list of the same user's valid login.
-            Caller::User(user) => match self.require(caller, Need::Authenticated).await {
+            Principal::User(user) => match self.require(caller, Need::Authenticated).await {
                 Ok(()) => Audience::User { name: user.login.user.clone() },
                 Err(error) => Audience::Unauthenticated { reason: error.message.to_string() },
             },
-            Caller::Unauthenticated(error) => {
+            Principal::Unauthenticated(error) => {
                 Audience::Unauthenticated { reason: error.message.to_string() }
             }
         }

@@ -92,6 +92,6 @@ impl Access {
     }
 
     fn is_published(&self, credential: &Credential) -> bool {
-        self.rights(credential).is_some()
+        self.grant(credential.clone()).is_some()
     }
 }

@@ -105,7 +105,7 @@ impl Access {
         let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
         self.engine
             .wait_with_timeout(self.engine.timing().calls().quorum, || {
-                self.rights(&credential).is_some()
+                self.grant(credential.clone()).is_some()
             })
             .await;
         Ok(credential)

@@ -11,7 +11,7 @@
 //! Clients then log in again.
 //!
 //! On each use, `AuthState::is_login_valid` checks that the user's password is unchanged and that
-//! authentication is still enabled.
+//! authentication has stayed enabled.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -46,6 +46,14 @@ use crate::certificates::Certificates;
 use crate::engine::{Engine, EngineEvent, Waiters};
 use crate::join::Joining;
 
+/// A credential that was valid when it was presented, and its rights.
+pub struct TokenGrant {
+    pub credential: Credential,
+    pub rights: Rights,
+    /// The hash of the secret, so that each later check is cheap.
+    hash: [u8; 32],
+}
+
 /// Users, logins and access tokens.
 pub struct Access {
     engine: Rc<Engine>,
@@ -59,6 +67,8 @@ pub struct Access {
     unit_tokens: RefCell<UnitTokens>,
     /// Woken when the tokens, the members or the users may have changed.
     waiters: Waiters,
+    /// Counts the events that may have changed the tokens, the members or the users.
+    changes: Cell<u64>,
     /// The Raft term in which this member stopped before its current run.
     term_at_start: Term,
 }
@@ -80,6 +90,7 @@ impl Access {
             logins: RefCell::default(),
             unit_tokens: RefCell::default(),
             waiters: Waiters::default(),
+            changes: Cell::default(),
         }
     }
 
@@ -92,29 +103,55 @@ impl Access {
         match event {
             EngineEvent::AccessRows { rows, cluster_ids } => {
                 self.cache.borrow_mut().update(rows, *cluster_ids);
-                self.waiters.wake_all();
             }
-            EngineEvent::MembersChanged => self.waiters.wake_all(),
-            _ => {}
+            EngineEvent::MembersChanged => {}
+            _ => return,
         }
+        self.changes.update(|count| count + 1);
+        self.waiters.wake_all();
     }
 
-    /// The rights of this credential, or `None` if it is wrong or no longer valid.
-    pub fn rights(&self, credential: &Credential) -> Option<Rights> {
+    /// A number that changes whenever this board applies a change to the tokens or the users.
+    pub fn change_count(&self) -> u64 {
+        self.changes.get()
+    }
+
+    /// Waits until `find` returns a value, which may depend on the tokens and the users.
+    /// Cancel-safe.
+    pub fn wait_for<T>(&self, find: impl FnMut() -> Option<T>) -> impl Future<Output = T> {
+        self.waiters.wait_for(find)
+    }
+
+    /// Returns `None` if the credential is wrong or no longer valid.
+    pub fn grant(&self, credential: Credential) -> Option<TokenGrant> {
+        let hash = credential.secret.hash();
+        let rights = self.with_rights(&credential, &hash, Rights::clone)?;
+        Some(TokenGrant { credential, rights, hash })
+    }
+
+    /// Returns whether the credential still has the granted rights.
+    pub fn is_granted(&self, grant: &TokenGrant) -> bool {
+        let is_unchanged = |rights: &Rights| *rights == grant.rights;
+        self.with_rights(&grant.credential, &grant.hash, is_unchanged).unwrap_or(false)
+    }
+
+    fn with_rights<T>(
+        &self,
+        credential: &Credential,
+        hash: &[u8; 32],
+        inspect: impl FnOnce(&Rights) -> T,
+    ) -> Option<T> {
         if let Some(rights) = self.unit_tokens.borrow().rights(credential) {
-            return Some(rights.clone());
+            return Some(inspect(rights));
         }
-        self.cache.borrow().effective_rights(credential, &self.engine.membership()).cloned()
+
+        let cache = self.cache.borrow();
+        cache.effective_rights(&credential.name, hash, &self.engine.membership()).map(inspect)
     }
 
     /// Returns whether any client has an access token. The boards' own tokens do not count.
     pub fn has_client_tokens(&self) -> bool {
         self.cache.borrow().has_client_tokens()
-    }
-
-    /// Returns when the credential no longer has these rights. Cancel-safe.
-    pub async fn wait_rights_changed(&self, credential: &Credential, rights: &Rights) {
-        self.waiters.wait_until(|| self.rights(credential).as_ref() != Some(rights)).await;
     }
 
     /// Returns whether an access token with this name exists, and has not expired.

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::reserved::{BOARD_PREFIX, BROWSER_PREFIX, REVOKED_ROW};
 use solder_base::types::{Bytes, ClusterId, LeaseId, Membership, NodeId, from_hex, hex};
 
-use crate::auth::{AccessToken, Credential, Rights};
+use crate::auth::{AccessToken, Rights};
 use crate::clock::{self, BootInstant};
 use crate::engine::internal_keys::decode_hex;
 use crate::threads::token_feed::TokenRow;
@@ -52,22 +52,24 @@ pub(super) struct TokenCache {
 }
 
 impl TokenCache {
-    /// The rights of this credential. A board's token is valid only while the board is a member. A
-    /// browser's credential is valid only while its underlying access token is.
+    /// The rights of a credential, given its name and the hash of its secret. A board's token is
+    /// valid only while the board is a member. A browser's credential is valid only while its
+    /// underlying access token is.
     pub(super) fn effective_rights(
         &self,
-        credential: &Credential,
+        name: &str,
+        hash: &[u8; 32],
         membership: &Membership,
     ) -> Option<&Rights> {
-        let rights = self.rights(credential)?;
+        let rights = self.rights(name, hash)?;
 
         // This comes first, because `BROWSER_PREFIX` starts with `BOARD_PREFIX`.
-        if let Some(parent_name) = credential.name.strip_prefix(BROWSER_PREFIX) {
+        if let Some(parent_name) = name.strip_prefix(BROWSER_PREFIX) {
             let parent = self.unexpired_token(parent_name)?;
             return Some(&parent.access.rights);
         }
 
-        if let Some(id) = credential.name.strip_prefix(BOARD_PREFIX) {
+        if let Some(id) = name.strip_prefix(BOARD_PREFIX) {
             let id = u64::from_str_radix(id, 16).ok()?;
             if !membership.contains(NodeId(id)) {
                 return None;
@@ -78,9 +80,9 @@ impl TokenCache {
 
     /// The rights of a client with this credential. The comparison need not be constant-time,
     /// because a client cannot choose a secret that has a given hash.
-    fn rights(&self, credential: &Credential) -> Option<&Rights> {
-        let token = self.unexpired_token(&credential.name)?;
-        if token.access.hash != credential.secret.hash() {
+    fn rights(&self, name: &str, hash: &[u8; 32]) -> Option<&Rights> {
+        let token = self.unexpired_token(name)?;
+        if token.access.hash != *hash {
             return None;
         }
         Some(&token.access.rights)
@@ -407,7 +409,7 @@ mod tests {
             let row = TokenRow { name: "a".into(), value: record.encode(), lease: LeaseId(1) };
             let mut cache = TokenCache::default();
             cache.update(&[row], [ClusterId(7); 2]);
-            cache.rights(&Credential { name: "a".into(), secret }).is_some()
+            cache.rights("a", &secret.hash()).is_some()
         };
         let token = AccessToken { hash: secret.hash(), rights: Rights::unrestricted() };
         let record = TokenRecord::new(&token, ClusterId(7));
@@ -426,7 +428,7 @@ mod tests {
         let mut cache = TokenCache::default();
         cache.update(&[stored("laptop", &access, 7)], [ClusterId(7); 2]);
         let has_rights =
-            |name: &str, secret| cache.rights(&Credential { name: name.into(), secret }).is_some();
+            |name: &str, secret: Secret<[u8; 16]>| cache.rights(name, &secret.hash()).is_some();
 
         assert!(has_rights("laptop", secret));
         assert!(!has_rights("laptop", Secret::new([6; 16])));

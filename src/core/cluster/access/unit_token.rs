@@ -67,7 +67,7 @@ impl UnitTokens {
 }
 
 impl Access {
-    /// Verifies what follows `SCHEME` in a header, and returns a credential for `Access::rights`.
+    /// Verifies what follows `SCHEME` in a header, and returns a credential for `Access::grant`.
     /// The caller must check that the client is root or the server's user on this board.
     pub async fn verify_unit_token(&self, text: &[u8]) -> Option<Credential> {
         let (unit, secret) = str::from_utf8(text).ok()?.split_once(' ')?;

@@ -16,6 +16,16 @@ impl Access {
         self.engine.member_table().users.clone()
     }
 
+    /// Returns whether authentication is enabled, as far as this board knows.
+    pub fn is_enabled(&self) -> bool {
+        self.engine.member_table().users.is_enabled
+    }
+
+    /// Waits until this board has applied every acknowledged change to the users and tokens.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        self.engine.catch_up().await
+    }
+
     /// Like `users`, but linearizable: includes every change that was acknowledged before this
     /// call.
     pub async fn users_linearizable(&self) -> Result<Rc<AuthState>, Error> {

@@ -9,7 +9,7 @@ use solder_base::types::{Bytes, KeyRange, RangeEnd};
 pub(super) const DEVICES_PREFIX: &str = "devices/";
 
 /// A permission that a request needs. A request is allowed only if it has all of them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     /// Any valid credential is enough.
     Authenticated,

@@ -34,7 +34,7 @@ impl Waiters {
     }
 
     /// Like `wait_until`, but waits until `find` returns a value.
-    async fn wait_for<T>(&self, mut find: impl FnMut() -> Option<T>) -> T {
+    pub async fn wait_for<T>(&self, mut find: impl FnMut() -> Option<T>) -> T {
         let id = self.next_id.get();
         self.next_id.set(id + 1);
         let _guard = OnDrop(|| {

@@ -14,7 +14,10 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
 use solder_mvcc::store::{CheckSource, RecordRef, RevRecord};
 
-use super::{BoardCallHandle, Member, MemberInfo, OwnLease, WatchId, WatchStream, changes_after};
+use super::{
+    Authority, BoardCallHandle, Member, MemberInfo, OwnLease, RunningMember, WatchId, WatchStream,
+    changes_after,
+};
 use crate::access::Access;
 use crate::engine::internal_keys::expect_txn;
 use crate::health::LivenessTimes;
@@ -52,8 +55,8 @@ pub struct StartedMember {
 }
 
 impl Cluster {
-    pub fn new(member: &Member) -> Cluster {
-        Cluster { member: member.clone() }
+    pub fn new(member: &RunningMember) -> Cluster {
+        Cluster { member: member.0.clone() }
     }
 
     pub fn auth(&self) -> &Access {
@@ -320,27 +323,13 @@ impl Cluster {
         self.member.engine.view().revision()
     }
 
-    /// Passes each key of a visible or hidden range to `visit`, so the range may have any size.
-    /// Reads the local store at `revision`, or at the latest revision if that is 0, and returns
-    /// which.
     pub async fn scan(
         &self,
         range: KeyRange,
         revision: Revision,
         visit: &mut dyn FnMut(RecordRef<'_>),
     ) -> Result<Revision, Error> {
-        let mut reader = self.member.engine.internal_keys().local_range(range, revision).await?;
-        let read_at = if revision == Revision(0) { reader.revision() } else { revision };
-
-        loop {
-            let slice = reader.next().await?;
-            for record in slice.rows.iter() {
-                visit(record);
-            }
-            if slice.end.is_some() {
-                return Ok(read_at);
-            }
-        }
+        self.member.scan(range, revision, visit).await
     }
 
     /// Reads visible or hidden ranges from the local store, all at the returned revision.
@@ -444,7 +433,8 @@ impl Cluster {
             result => return result,
         }
 
-        let applied = self.member.engine.propose_from_reserve(request, purpose, None).await?;
+        let applied =
+            self.member.engine.propose_from_reserve(request, purpose, Authority::Board).await?;
         Ok(Committed::from_outcome(applied.outcome))
     }
 

@@ -32,14 +32,8 @@ use crate::engine::internal_keys::expect_txn;
 const ATTEMPTS_MAX: usize = 20;
 
 impl Member {
-    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never
-    /// `Rejected`, because a rejection is returned as an error. Errors include:
-    ///
-    /// - `Timeout`: it is unknown whether the command will take effect.
-    /// - `StillForming`: the cluster has not formed yet.
-    /// - `PrivateKeys`: the command targets keys that are hidden from clients.
-    /// - `LeaseNotFound`: the command uses a lease that belongs to hidden keys.
-    pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
+    /// Proposes a command so that it does not touch the hidden keys. See `RunningMember::propose`.
+    pub(crate) async fn propose(&self, command: Command) -> Result<Applied, Error> {
         self.check_leases(referenced_leases(&command)).await?;
 
         // The rewrites are boxed, so that they do not enlarge the future of every put.

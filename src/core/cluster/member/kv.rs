@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_io::Timer;
 use solder_base::budget::BudgetPermit;
 use solder_base::types::{
-    AuthChange, ClusterId, Command, Error, KeyRev, NodeId, RangeAt, RangeRequest, ReservePurpose,
-    Revision, Term, TxnRequest,
+    AuthChange, ClusterId, Command, Error, KeyRev, NodeId, RangeAt, RangeRequest, Revision, Term,
+    TxnRequest,
 };
 use solder_mvcc::store::{RangeCursor, RangeSlice, RevRecord};
 
@@ -49,28 +49,12 @@ impl Member {
         self.engine.with_policies(|policies, view| policies.revision_times.age(view, revision))
     }
 
-    /// Proposes a command with this handle's authorization.
+    /// Proposes a command with this handle's authority.
     pub(super) fn propose_as_client(
         &self,
         command: &Command,
     ) -> impl Future<Output = Result<Applied, Error>> {
-        self.engine.propose_as_client(command, &self.auth_revision)
-    }
-
-    /// Proposes a client's device command although the store is over its quota. A limited *reserve*
-    /// beyond the quota allows that.
-    pub async fn propose_from_reserve(
-        &self,
-        txn: TxnRequest,
-        purpose: ReservePurpose,
-    ) -> Result<Applied, Error> {
-        self.engine.propose_from_reserve(txn, purpose, self.auth_revision.get()).await
-    }
-
-    /// Proposes as the cluster itself does, so that tests can write keys that are hidden from
-    /// clients.
-    pub async fn propose_internal(&self, command: Command) -> Result<Applied, Error> {
-        self.engine.propose(&command).await
+        self.engine.propose_as_client(command, self.authority.get())
     }
 
     /// Changes users or roles.

@@ -2,7 +2,7 @@
 //! board's own store, so they work without a leader.
 
 use solder_base::types::{Error, KeyRange, RangeRequest, Revision};
-use solder_mvcc::store::RevRecord;
+use solder_mvcc::store::{RecordRef, RevRecord};
 
 use super::{Member, SharedEvent, WatchRequest, WatchUpdate};
 
@@ -21,6 +21,29 @@ impl Member {
 
         let slice = reader.next().await?;
         Ok(slice.rows.iter().next().is_some())
+    }
+
+    /// Passes each key of a visible or hidden range to `visit`, so the range may have any size.
+    /// Reads the local store at `revision`, or at the latest revision if that is 0, and returns
+    /// which.
+    pub async fn scan(
+        &self,
+        range: KeyRange,
+        revision: Revision,
+        visit: &mut dyn FnMut(RecordRef<'_>),
+    ) -> Result<Revision, Error> {
+        let mut reader = self.engine.internal_keys().local_range(range, revision).await?;
+        let read_at = if revision == Revision(0) { reader.revision() } else { revision };
+
+        loop {
+            let slice = reader.next().await?;
+            for record in slice.rows.iter() {
+                visit(record);
+            }
+            if slice.end.is_some() {
+                return Ok(read_at);
+            }
+        }
     }
 
     /// Like `read_local`, but keeps only matching keys, and reads at `revision` unless that is 0.

@@ -1,8 +1,9 @@
 //! `Member`, the handle to a running cluster member. It combines the engine with the modules around
 //! it, and serves the requests of clients.
 //!
-//! `Member` itself has the KV and watch calls and the member's identity. Every other call belongs
-//! to one area, such as `member.auth()`. `start` shows how the parts are connected.
+//! `Member` itself has the reads, the watches and the member's identity. Every other call belongs to
+//! one area, such as `member.auth()`. Writing keys takes a `RunningMember`. `start` shows how the
+//! parts are connected.
 //!
 //! Sockets, HTTP and permission checks live in other crates.
 
@@ -28,6 +29,7 @@ mod maintenance;
 mod own_lease;
 mod quota_recovery;
 mod role_times;
+mod running;
 mod start;
 mod storage_checks;
 mod store_reports;
@@ -51,11 +53,13 @@ pub use self::leases::{LeaseHandle, TimeToLive};
 pub use self::local_reads::{changes_after, into_events};
 pub use self::maintenance::{MaintenanceHandle, SnapshotReader, Status};
 pub use self::own_lease::{LeaseOutcome, OwnLease};
+pub use self::running::RunningMember;
 use crate::access::Access;
 use crate::certificates::Certificates;
 use crate::engine::Engine;
 pub use crate::engine::member_table::MemberInfo;
 pub use crate::engine::opened::OpenedMember;
+pub use crate::engine::requests::proposals::Authority;
 pub use crate::engine::{
     Applied, DiskLatency, FatalError, MemberMetrics, PING_INTERVAL, RangeReader, SharedEvent,
     Trace, Waiters, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
@@ -71,11 +75,8 @@ pub use crate::threads::liveness::Liveness;
 pub struct Member {
     engine: Rc<Engine>,
     modules: Rc<Modules>,
-    /// The *auth revision* counts the changes to users and roles. This is its value when the
-    /// client's permissions were checked. A write is rejected if the revision has changed by the
-    /// time it is applied, because the client may have lost its permission. `None` for Solder's own
-    /// handles.
-    auth_revision: Cell<Option<u64>>,
+    /// On whose behalf this handle writes.
+    authority: Cell<Authority>,
 }
 
 /// The modules around the engine. Each uses only the engine and the modules listed before it.
@@ -111,7 +112,7 @@ impl Member {
 
     /// The list of members, changes to it, and the cluster settings.
     pub fn membership(&self) -> MembershipHandle<'_> {
-        MembershipHandle::new(&self.engine, self.auth_revision.get())
+        MembershipHandle::new(&self.engine, self.authority.get().auth_revision())
     }
 
     /// Requests to the API servers of other boards.
@@ -134,16 +135,9 @@ impl Member {
         MaintenanceHandle { member: self }
     }
 
-    /// A handle for one client's requests. If authentication is enabled, its writes are rejected
-    /// until `authorize` is called, because auth revision 0 is never valid.
-    pub fn for_client(&self) -> Member {
-        Member { auth_revision: Cell::new(Some(0)), ..self.clone() }
-    }
-
-    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows
-    /// them at any revision.
-    pub fn authorize(&self, auth_revision: Option<u64>) {
-        self.auth_revision.set(auth_revision);
+    /// A handle whose writes need no permission.
+    pub(crate) fn for_board(&self) -> Member {
+        Member { authority: Cell::new(Authority::Board), ..self.clone() }
     }
 
     /// Starts the trace of a request. Returns `None` if too many requests are being traced.

@@ -13,7 +13,8 @@ use solder_peer::{Peers, TlsIdentity};
 use solder_replica::{PeerRequest, PeerResponse};
 
 use super::{
-    BoardCallHandler, Member, Modules, OpenedMember, auto_compaction, client_urls, quota_recovery,
+    Authority, BoardCallHandler, Member, Modules, OpenedMember, RunningMember, auto_compaction,
+    client_urls, quota_recovery,
 };
 use crate::access::Access;
 use crate::board::options::AutoCompaction;
@@ -27,7 +28,10 @@ impl OpenedMember {
     /// Starts the threads. The returned future runs the member and must be polled first whenever
     /// the main thread wakes. It completes when the member is stopped or hits a fatal error.
     /// Without `peers`, the member has no connections to other members.
-    pub fn start(mut self, peers: Option<Peers>) -> (Member, BoxedLocal<Result<(), FatalError>>) {
+    pub fn start(
+        mut self,
+        peers: Option<Peers>,
+    ) -> (RunningMember, BoxedLocal<Result<(), FatalError>>) {
         let has_zero_retention = matches!(
             self.options.storage.auto_compaction,
             Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(Duration::ZERO))
@@ -39,7 +43,7 @@ impl OpenedMember {
         let board_tls = self.board_tls.take();
         let engine = Engine::start(self, peers);
         let modules = Rc::new(Modules::start(&engine, board_tls));
-        let member = Member { engine, modules, auth_revision: Cell::new(None) };
+        let member = Member { engine, modules, authority: Cell::new(Authority::Board) };
 
         // The first events carry the access tokens, on which the client URLs depend.
         member.engine.deliver_events(|event| member.modules.handle_event(&member.engine, event));
@@ -51,7 +55,7 @@ impl OpenedMember {
         member.serve_links();
         member.serve_store_reports();
 
-        (member.clone(), Box::pin(member.run()))
+        (RunningMember(member.clone()), Box::pin(member.run()))
     }
 }
 

@@ -70,7 +70,9 @@ impl Contender {
             existing_value = Some(existing.value);
         }
 
-        Ok(Contender { member: member.clone(), queue, key, created, revision, existing_value })
+        // A client that loses its permission must still leave the queue.
+        let member = member.for_board();
+        Ok(Contender { member, queue, key, created, revision, existing_value })
     }
 
     /// Returns the store's revision at which this key was the oldest, or `None` if there is an

@@ -9,7 +9,6 @@ use solder_base::types::{Error, KeyRange, Revision};
 use solder_cli::{Commands, Outline, Session};
 use solder_client::rpc::conditions::STATUS_INCOMPLETE;
 use solder_client::rpc::{Condition, RangeRequest};
-use solder_cluster::member::Cluster;
 
 use super::{DEVICES, Guard};
 
@@ -46,10 +45,9 @@ impl StatusPart for Guard {
 async fn has_devices_or_services(api: &Api) -> Result<bool, Error> {
     let mut is_found = api.member.has_key_in(KeyRange::prefix(DEVICES.as_bytes())).await?;
 
-    let cluster = Cluster::new(&api.member);
     for prefix in [DEFAULT_REGISTRATIONS, OTHER_REGISTRATIONS] {
         let range = KeyRange::prefix(prefix.as_bytes());
-        cluster.scan(range, Revision(0), &mut |_| is_found = true).await?;
+        api.member.scan(range, Revision(0), &mut |_| is_found = true).await?;
     }
     Ok(is_found)
 }

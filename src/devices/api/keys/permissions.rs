@@ -13,7 +13,7 @@
 //! fill.
 
 use solder_api::Api;
-use solder_api::auth::{Caller, Needs, describe_range};
+use solder_api::auth::{Caller, Needs, Principal, describe_range};
 use solder_api::codec::{ApiError, ApiResult};
 use solder_base::types::{AuthError, Bytes, KeyRange, Revision};
 use solder_client::rpc::WireEnds;
@@ -136,12 +136,12 @@ pub(super) fn governing_key(key: Bytes) -> Bytes {
 
 /// Returns the client's display name. `anonymous` is the name for a client without a credential.
 pub(crate) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String {
-    match caller {
-        Caller::Trusted | Caller::Unauthenticated(_) => {
+    match &caller.principal {
+        Principal::Board | Principal::Trusted | Principal::Unauthenticated(_) => {
             format!("{anonymous} on {}", api.member.name())
         }
-        Caller::AccessToken(grant) => client_of_token(grant.credential.token_name()),
-        Caller::User(user) => format!("user {}", user.login.user),
+        Principal::AccessToken(grant) => client_of_token(grant.credential.token_name()),
+        Principal::User(user) => format!("user {}", user.login.user),
     }
 }
 

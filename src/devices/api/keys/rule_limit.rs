@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use solder_api::codec::{ApiError, ApiResult, Code};
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::types::{Bytes, Command, KeyRange, Revision, TxnOp};
-use solder_cluster::member::{Cluster, Member};
+use solder_cluster::member::Member;
 use solder_device_logic::{BOARD_RULES_MAX, BoardList, DEVICES, DeviceName, check_rule_count};
 use solder_mvcc::store::RecordRef;
 
@@ -67,8 +67,7 @@ impl RuleLimit {
         drop(permit);
 
         // The client may just have added or removed rules through another member.
-        let cluster = Cluster::new(member);
-        cluster.read_barrier().await?;
+        member.read_barrier().await?;
         let mut growing = Vec::new();
         for branch in &branches {
             for (board, keys) in &branch.puts {
@@ -84,7 +83,7 @@ impl RuleLimit {
         // Another write may have renewed the allowances while this write has waited.
         let mut permit = self.writes.acquire(WRITES_MAX).await;
         if !self.spend_allowances(&branches) {
-            self.count_and_renew(&cluster, &growing).await?;
+            self.count_and_renew(member, &growing).await?;
         }
         permit.shrink_to(1);
         Ok(Some(permit))
@@ -105,17 +104,13 @@ impl RuleLimit {
         true
     }
 
-    async fn count_and_renew(
-        &self,
-        cluster: &Cluster,
-        growing: &[(&Branch, &String)],
-    ) -> ApiResult {
+    async fn count_and_renew(&self, member: &Member, growing: &[(&Branch, &String)]) -> ApiResult {
         for &(_, board) in growing {
             self.allowances.borrow_mut().remove(board);
         }
 
         for &(branch, board) in growing {
-            let (before, after) = branch.count_rules(cluster, board).await?;
+            let (before, after) = branch.count_rules(member, board).await?;
             check_rule_count(board, before, after)
                 .map_err(|error| ApiError::new(Code::ResourceExhausted, error.to_string()))?;
 
@@ -169,7 +164,7 @@ impl Branch {
     }
 
     /// Returns how many rules a board has before and after this branch.
-    async fn count_rules(&self, cluster: &Cluster, board: &str) -> ApiResult<(usize, usize)> {
+    async fn count_rules(&self, member: &Member, board: &str) -> ApiResult<(usize, usize)> {
         let puts = &self.puts[board];
         let mut before = 0;
         let mut after = puts.len();
@@ -183,7 +178,7 @@ impl Branch {
         };
 
         let keys = KeyRange::prefix(format!("{DEVICES}{board}/").as_bytes());
-        cluster.scan(keys, Revision(0), &mut visit).await?;
+        member.scan(keys, Revision(0), &mut visit).await?;
         Ok((before, after))
     }
 }
@@ -195,7 +190,7 @@ fn board_of_rule(key: &[u8]) -> Option<String> {
 
 /// Other programs may keep any number of their own keys under `devices/`, as they can in etcd.
 async fn is_board(member: &Member, name: &str) -> ApiResult<bool> {
-    let is_member = Cluster::new(member).named_members().values().any(|other| other == name);
+    let is_member = member.membership().names_by_id().values().any(|other| other == name);
     Ok(is_member && member.has_key_in(KeyRange::single(BoardList::key(name))).await?)
 }
 

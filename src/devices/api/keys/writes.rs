@@ -7,12 +7,12 @@
 //! - A command for the safe level gets through although the store is full, or this board is cut
 //!   off. See `routes::raw_commands`.
 
-use solder_api::auth::Caller;
+use solder_api::auth::{Caller, Principal};
 use solder_api::codec::{ApiError, ApiResult, Code};
 use solder_api::{Api, CheckedWrite};
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Command, KeyRange, Outcome, PutRequest, TxnOp, TxnRequest};
-use solder_cluster::member::{Applied, Cluster};
+use solder_cluster::member::Applied;
 use solder_device_logic::{BoardList, DeviceName, KeyPart};
 
 use super::command_author;
@@ -139,7 +139,7 @@ pub(super) async fn check_and_propose(
 /// Fails if a member reports one of these devices. Other programs may keep their own keys under
 /// `devices/`, as they can in etcd.
 async fn reject_reported_states(api: &Api, devices: &[DeviceName]) -> ApiResult {
-    let members = Cluster::new(&api.member).named_members();
+    let members = api.member.membership().names_by_id();
     for device in devices.iter().filter(|it| members.values().any(|name| *name == it.board)) {
         let (rows, _) =
             api.member.read_local(KeyRange::single(BoardList::key(&device.board))).await?;
@@ -167,13 +167,15 @@ async fn write_commands(
     api.check_command(&write)?;
     let txn = write.to_txn();
 
-    let named = match caller {
-        Caller::Trusted | Caller::Unauthenticated(_) => None,
-        _ => command_author::add(&txn, &client_name(api, caller, "")),
+    let named = match caller.principal {
+        Principal::Board | Principal::Trusted | Principal::Unauthenticated(_) => None,
+        Principal::AccessToken(_) | Principal::User(_) => {
+            command_author::add(&txn, &client_name(api, caller, ""))
+        }
     };
     let Some(named) = named else {
         // A command without its author would outlive the revocation of the token.
-        if matches!(caller, Caller::AccessToken(grant) if !grant.rights.is_unrestricted()) {
+        if caller.access_token().is_some_and(|grant| !grant.rights.is_unrestricted()) {
             let reason = "the transaction has too many operations, because each device command \
                           counts twice for this access token. Split it";
             return Err(ApiError::new(Code::InvalidArgument, reason));

@@ -29,7 +29,7 @@ mod watch;
 use std::time::Duration;
 
 use solder_api::Api;
-use solder_api::auth::Caller;
+use solder_api::auth::{Caller, Needs, UserRule};
 use solder_api::codec::text::bad_request;
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use solder_api::lists::ListKind;
@@ -86,6 +86,7 @@ async fn waiting_device(
 /// Withdraws a command that the device's board has not seen yet.
 pub async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerResult {
     api.require(caller, Need::Switch(KeyRange::single(device.key(&KeyPart::Set)))).await?;
+    api.begin_cluster_change(caller).await?;
 
     let was_pending =
         view(api)?.gateway().cancel(device).await.map_err(|error| to_api_error(device, error))?;
@@ -123,7 +124,7 @@ pub fn command_request(
     command: Command,
     anonymous: &str,
 ) -> CommandRequest {
-    let is_local = matches!(caller, Caller::Trusted) && exchange.peer().is_loopback();
+    let is_local = caller.is_trusted() && exchange.peer().is_loopback();
     let sender = CommandSender { name: client_name(api, caller, anonymous), is_local };
     let request = CommandRequest::new(device, command, sender);
     CommandRequest { is_abandoned: exchange.is_abandoned(), ..request }
@@ -138,6 +139,11 @@ pub async fn send_command(
     let CommandRequest { device, command, .. } = request;
     let key = device.key(&command.key_part());
     api.require(caller, write_need(&key, command.to_string().as_bytes())).await?;
+    if device.board == api.member.name() {
+        api.begin_board_change(caller).await;
+    } else {
+        api.begin_cluster_change(caller).await?;
+    }
 
     let error = match view(api)?.gateway().execute(request).await {
         Ok(reply) => return Ok(reply),
@@ -233,7 +239,7 @@ pub async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> ApiR
     let registry = if is_linearizable { view.read().await? } else { view.read_stale().await? };
 
     let mut overview = registry.overview();
-    if matches!(caller, Caller::Trusted) {
+    if caller.is_trusted() {
         overview.notes = dangling_notes(api, &registry);
     }
 
@@ -277,16 +283,13 @@ pub enum ReadScope {
 impl ReadScope {
     /// Fails if the client may not read any device.
     pub async fn for_caller(api: &Api, caller: &Caller) -> ApiResult<ReadScope> {
-        let all = KeyRange::prefix(DEVICES.as_bytes());
-        match caller {
-            Caller::User(user)
-                if api.member.auth().users().can_read_any(&user.login.user, &all) =>
-            {
-                api.require(caller, Need::Authenticated).await?;
-                Ok(ReadScope::User(user.login.user.clone()))
-            }
-            _ => api.readable_under(caller, DEVICES.as_bytes()).await.map(ReadScope::Prefixes),
-        }
+        let Some(user) = caller.user() else {
+            return api.readable_under(caller, DEVICES.as_bytes()).await.map(ReadScope::Prefixes);
+        };
+
+        let rule = UserRule::ReadsAny(KeyRange::prefix(DEVICES.as_bytes()));
+        api.authorize(caller, Needs::default().for_users(rule)).await?;
+        Ok(ReadScope::User(user.login.user.clone()))
     }
 
     /// Returns whether the client may read `name`: a device such as `kitchen/lamp`, or `kitchen`
@@ -306,8 +309,10 @@ impl ReadScope {
                 prefixes.iter().any(|prefix| subkeys.as_bytes().starts_with(prefix))
             }
             ReadScope::User(user) => {
+                // While authentication is disabled, a user who is still served is trusted.
+                let users = api.member.auth().users();
                 let writes = false;
-                api.member.auth().users().permits(user, &range, writes)
+                !users.is_enabled || users.permits(user, &range, writes)
             }
         }
     }

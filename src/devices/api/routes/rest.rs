@@ -173,7 +173,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let target = CommandTarget::find(api, caller, &decode_name(name)?).await?;
 
     let client_name = match query.first("as") {
-        Some(name) if matches!(caller, Caller::Trusted) => name,
+        Some(name) if caller.is_trusted() => name,
         _ => "a client",
     };
     let command = Command::parse_for(&text, target.state()).map_err(bad_request)?;

@@ -112,7 +112,7 @@ impl CommandTarget {
         api: &Api,
         caller: &Caller,
     ) -> ApiResult<Vec<String>> {
-        if self.wires.is_empty() || !matches!(caller, Caller::Trusted) {
+        if self.wires.is_empty() || !caller.is_trusted() {
             return Ok(Vec::new());
         }
 

@@ -61,6 +61,10 @@ impl Catalog {
         }
     }
 
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     /// Replaces the default budget. Call this before the first lookup.
     pub fn set_budget(&self, budget: CatalogBudget) {
         self.cache.budget.set(budget);

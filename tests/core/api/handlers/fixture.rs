@@ -14,8 +14,8 @@ use smol::LocalExecutor;
 use smol::channel::{Receiver, Sender};
 use solder_api::Api;
 use solder_base::tls::ClientPolicy;
-use solder_base::types::{Command, LeaseId, PutRequest};
-use solder_cluster::member::{Cluster, Member};
+use solder_base::types::{LeaseId, PutRequest, TxnOp};
+use solder_cluster::member::{Cluster, RunningMember};
 use solder_cluster::{board, startup};
 use solder_http::Listener;
 use solder_service_runtime::{Catalog, HealthyNames, ServiceSettings, ServicesHandle};
@@ -145,7 +145,7 @@ fn run_server(
 
 /// Creates the API and its background tasks, as the daemon does. Dropping a task cancels it.
 fn start_api(
-    member: &Member,
+    member: &RunningMember,
     options: solder_api::Options,
     dir: PathBuf,
     executor: &LocalExecutor<'static>,
@@ -185,7 +185,7 @@ fn start_api(
 
 /// Writes an unused invitation with dummy contents. This bypasses the API, which rejects writes
 /// below `/_solder/`.
-async fn store_invitation(member: &Member) {
+async fn store_invitation(member: &RunningMember) {
     // `public` is the key that verifies a joining board's proof of the secret. `uses` is how many
     // boards may join, where 0 means any number, and `used` is how many have joined.
     let invitation = json!({
@@ -202,7 +202,6 @@ async fn store_invitation(member: &Member) {
         ..PutRequest::default()
     };
 
-    let grant = Command::LeaseGrant { id: INVITATION_LEASE, ttl_s: 1000 };
-    member.propose_internal(grant).await.unwrap();
-    member.propose_internal(Command::Put(put)).await.unwrap();
+    member.leases().grant(INVITATION_LEASE, 1000).await.unwrap();
+    Cluster::new(member).write_hidden(vec![TxnOp::Put(put)]).await.unwrap();
 }

@@ -35,7 +35,7 @@ use self::limit::WatchLimitError;
 pub use self::limit::watches_max;
 use self::sender::EventSender;
 use super::{
-    Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler,
+    Api, ApiError, Caller, Closed, Code, HandlerError, HandlerResult, Need, Needs, StreamHandler,
     StreamingCall,
 };
 
@@ -228,7 +228,10 @@ impl WatchSession {
         caller: &Caller,
         request: WatchRequest,
     ) -> Option<WatchResponse> {
-        if let Err(error) = api.authorize_with(caller, || request.needs()).await {
+        // A login that has expired from disuse may still manage the watches that it has.
+        let is_exempt = caller.user().is_some() && !matches!(request, WatchRequest::Create(_));
+        caller.begin_message();
+        if !is_exempt && let Err(error) = api.authorize_with(caller, || request.needs()).await {
             return Some(unauthorized(api, caller, &error));
         }
 
@@ -240,7 +243,7 @@ impl WatchSession {
                     Some(WatchResponse { header, watch_id, created: true, ..Default::default() })
                 }
                 Err(error) => {
-                    caller.end_read(&watch_range(&create));
+                    caller.release(&Need::Read(watch_range(&create)));
                     Some(rejection(api, error.to_string()))
                 }
             },
@@ -248,7 +251,7 @@ impl WatchSession {
                 let watch_id = cancel.watch_id;
                 // Canceling an unknown watch has no response.
                 let watch = self.watches.remove(&watch_id)?;
-                caller.end_read(&watch.request.range);
+                caller.release(&Need::Read(watch.request.range));
                 self.stream.cancel(WatchId(watch_id));
                 Some(WatchResponse { header, watch_id, canceled: true, ..Default::default() })
             }
@@ -336,7 +339,7 @@ impl WatchSession {
             }
             WatchUpdate::Compacted(compacted) => {
                 if let Some(watch) = self.watches.remove(&watch_id) {
-                    caller.end_read(&watch.request.range);
+                    caller.release(&Need::Read(watch.request.range));
                 }
                 let response = WatchResponse {
                     header: Some(api.header_at(Revision(0))),
@@ -372,7 +375,7 @@ fn unauthorized(api: &Api, caller: &Caller, error: &ApiError) -> WatchResponse {
 
     // The real revision would show an unauthenticated client when something changes. Report the
     // revision of an empty store instead.
-    if matches!(caller, Caller::Unauthenticated(_)) {
+    if caller.access_token().is_none() && error.code != Code::PermissionDenied {
         response.header = Some(api.header_at(Revision(1)));
     }
     response
@@ -381,11 +384,9 @@ fn unauthorized(api: &Api, caller: &Caller, error: &ApiError) -> WatchResponse {
 /// Returns the `cancel_reason` for a rejected watch. Users and unauthenticated clients get etcd's
 /// exact text.
 fn rejection_reason(caller: &Caller, error: &ApiError) -> String {
-    match caller {
-        Caller::User(_) | Caller::Unauthenticated(_) => {
-            format!("rpc error: code = {} desc = {}", error.code, error.message)
-        }
-        _ => error.text().into_owned(),
+    match caller.access_token() {
+        Some(_) => error.text().into_owned(),
+        None => format!("rpc error: code = {} desc = {}", error.code, error.message),
     }
 }
 

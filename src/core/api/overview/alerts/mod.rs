@@ -111,13 +111,14 @@ struct AlertSender {
 /// `on-alert`. Runs until that channel is closed.
 pub fn send_alerts(
     api: Rc<Api>,
+    cluster: Cluster,
     program: Program,
     runner: ProgramRunner,
     updates: Receiver<Option<Program>>,
 ) -> BoxedLocal<()> {
     let sender = AlertSender {
-        cluster: Cluster::new(&api.member),
-        program: AlertProgram::new(Cluster::new(&api.member), program, runner),
+        program: AlertProgram::new(cluster.clone(), program, runner),
+        cluster,
         api,
         tracker: AlertTracker::default(),
         lease: None,
@@ -249,7 +250,7 @@ impl AlertSender {
         // The sender asks the other boards for their own status first, unless an alert is waiting.
         let is_sender = role == Role::Sender;
         let polls_peers = is_sender && self.raised.iter().all(|it| is_open(&self.sent, it));
-        let status = complete_status(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
+        let status = complete_status(&self.api, &Caller::board(), polls_peers).await.ok()?;
 
         if is_sender {
             for part in &status.parts {
@@ -331,7 +332,7 @@ impl AlertSender {
     /// the consequences that the board can see.
     async fn take_turn(&self, alert: &mut DueAlert) -> bool {
         // This also polls the other boards.
-        let Ok(status) = Box::pin(available_status(&self.api, &Caller::Trusted)).await else {
+        let Ok(status) = Box::pin(available_status(&self.api, &Caller::board())).await else {
             return true;
         };
 

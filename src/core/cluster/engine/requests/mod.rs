@@ -11,7 +11,7 @@ mod large_commands;
 mod leader_requests;
 mod lessor;
 pub(super) mod peer_calls;
-mod proposals;
+pub(crate) mod proposals;
 mod queries;
 pub(crate) mod quotas;
 pub(crate) mod range;

@@ -4,7 +4,6 @@
 //! whenever users or roles change. The *reserve* is what this member may write for devices beyond
 //! the store's quota.
 
-use std::cell::Cell;
 use std::mem;
 use std::time::Duration;
 
@@ -26,13 +25,39 @@ use crate::threads::flush_scheduler::BULK_WRITE_BYTES;
 /// error with the number of missing boards before its own timeout.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// On whose behalf a command is proposed. It decides what keeps the command from taking effect
+/// after its client has lost the permission, which this member may not know yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Authority {
+    /// Solder's own commands need no permission.
+    Board,
+    /// The store rejects the command if authentication is enabled, and users or roles have changed
+    /// since this auth revision.
+    User { auth_revision: u64 },
+    /// The store knows nothing about access tokens. So the command waits until this member has
+    /// applied every acknowledged revocation, and the caller drops it if the token has ended.
+    AccessToken,
+}
+
+impl Authority {
+    /// A client without a credential. No auth revision is 0.
+    pub(crate) const ANONYMOUS: Authority = Authority::User { auth_revision: 0 };
+
+    pub(crate) fn auth_revision(self) -> Option<u64> {
+        match self {
+            Authority::User { auth_revision } => Some(auth_revision),
+            Authority::Board | Authority::AccessToken => None,
+        }
+    }
+}
+
 impl Engine {
     /// Proposes a client's command. Changes to keys or leases wait until the cluster has formed, so
     /// that no acknowledged write exists on only one founding board.
     pub(crate) async fn propose_as_client(
         &self,
         command: &Command,
-        auth_revision: &Cell<Option<u64>>,
+        authority: Authority,
     ) -> Result<Applied, Error> {
         if modifies_data(command) {
             self.check_intact()?;
@@ -45,7 +70,16 @@ impl Engine {
             self.wait_formed().await?;
         }
 
-        self.propose_at(command, auth_revision.get()).await
+        self.wait_for_revocations(authority).await?;
+        self.propose_at(command, authority.auth_revision()).await
+    }
+
+    /// See [`Authority::AccessToken`].
+    async fn wait_for_revocations(&self, authority: Authority) -> Result<(), Error> {
+        match authority {
+            Authority::AccessToken => Box::pin(self.catch_up()).await,
+            Authority::Board | Authority::User { .. } => Ok(()),
+        }
     }
 
     /// Proposes one of Solder's own commands, and returns once it is durable and applied.
@@ -87,15 +121,16 @@ impl Engine {
         &self,
         txn: TxnRequest,
         purpose: ReservePurpose,
-        auth_revision: Option<u64>,
+        authority: Authority,
     ) -> Result<Applied, Error> {
         self.check_serving()?;
+        self.wait_for_revocations(authority).await?;
 
         // During a NOSPACE alarm, the store rejects a transaction only if it has a put at its top
         // level. Nesting the puts gets them past that check. All versions behave this way, so a
         // cluster with mixed versions agrees on the result.
         let command = Command::Txn(nest(txn));
-        let data = self.encode(&command, auth_revision);
+        let data = self.encode(&command, authority.auth_revision());
         let bytes = data.len() as u64;
 
         let is_allowed = self

@@ -83,6 +83,14 @@ impl Engine {
         self.request(EngineRequest::Barrier).await
     }
 
+    /// Like `read_barrier`, but takes no turn of the engine if this is the only member.
+    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
+        if self.view().can_read_locally() {
+            return Ok(());
+        }
+        self.read_barrier().await
+    }
+
     /// Starts writing all pending changes to the database.
     pub(crate) fn flush(&self) {
         self.submit(EngineRequest::Store(StoreJob::FlushAll));
