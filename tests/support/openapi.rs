@@ -31,7 +31,7 @@ const LARGE_BYTES: usize = 16 << 10;
 const LARGE_BODIES_MAX: usize = 8;
 
 /// A described operation, which is a method and a path.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub struct Operation {
     description: &'static Value,
     is_head: bool,

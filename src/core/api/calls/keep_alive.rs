@@ -140,20 +140,26 @@ async fn serve_batch(
 }
 
 async fn renew(api: &Api, caller: &Caller, leases: &[LeaseId]) -> ApiResult<Vec<Option<i64>>> {
-    caller.begin_message();
-    let authorizing = api.authorize_with(caller, || renewal_needs(leases));
-
-    // The leader renews a lease without a log entry, so the store cannot reject the renewal. If
-    // this board catches up with a revocation, the stream ends here.
-    let catching_up =
-        async { if api.may_have_lost_rights(caller) { api.catch_up().await } else { Ok(()) } };
-
-    // Authorizing may need a read barrier too, and both then share one round trip.
-    let (authorized, caught_up) = future::zip(authorizing, catching_up).await;
-    authorized.map_err(ApiError::without_explanation)?;
-    caught_up?;
-
+    authorize(api, caller, leases).await.map_err(ApiError::without_explanation)?;
     Ok(api.member.leases().keep_all_alive(leases).await?)
+}
+
+/// The leader renews a lease without a log entry, so the store cannot reject the renewal of a client
+/// that has lost its right. This board must catch up first.
+async fn authorize(api: &Api, caller: &Caller, leases: &[LeaseId]) -> ApiResult {
+    caller.begin_message();
+    let check_needs = || api.authorize_with(caller, || renewal_needs(leases));
+    if !api.may_have_lost_rights(caller) {
+        return check_needs().await;
+    }
+
+    // The check may need a read barrier too, and both then share one round trip.
+    let changes_before = api.member.auth().change_count();
+    future::try_zip(check_needs(), api.catch_up()).await?;
+    if api.member.auth().change_count() != changes_before {
+        check_needs().await?;
+    }
+    Ok(())
 }
 
 fn renewal_needs(leases: &[LeaseId]) -> Needs {

@@ -164,12 +164,16 @@ impl ApiFixture {
     #[track_caller]
     pub(crate) fn create_access_token(&self, request: Value) -> String {
         let response = self.call("/v3/cluster/access", &request);
-
-        // The URL ends with `#SECRET.FINGERPRINT`.
-        let (_, fragment) = response["url"].as_str().unwrap().split_once('#').unwrap();
-        let (secret, _) = fragment.split_once('.').unwrap();
-        format!("{}.{secret}", request["name"].as_str().unwrap())
+        created_token(request["name"].as_str().unwrap(), &response)
     }
+}
+
+/// Returns the access token from the response to its creation.
+pub(super) fn created_token(name: &str, response: &Value) -> String {
+    // The URL ends with `#SECRET.FINGERPRINT`.
+    let (_, fragment) = response["url"].as_str().unwrap().split_once('#').unwrap();
+    let (secret, _) = fragment.split_once('.').unwrap();
+    format!("{name}.{secret}")
 }
 
 /// Returns the items of a list. etcd's JSON omits a list that is empty.

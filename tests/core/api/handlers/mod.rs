@@ -24,3 +24,4 @@ mod watch_limit;
 mod wear;
 pub(crate) mod websocket_client;
 mod websockets;
+mod withdrawn_access;

@@ -65,6 +65,7 @@ impl StoreThread {
             // Tests can hold the process here, while it replays the WAL at startup.
             pause_point("replay");
         }
+        pause_point("apply");
 
         let started = self.work.long_command.started_at().unwrap_or_else(Instant::now);
         let pending_before = self.store.pending_bytes();

@@ -5,10 +5,16 @@
 //! `call_as` makes a JSON call with it that must succeed. Renewing a lease needs write permission
 //! for all keys that are attached to the lease.
 
+use std::thread;
+use std::time::Duration;
+
 use serde_json::{Value, json};
+use solder_cluster::auth;
 use test_support::client::b64;
 
-use super::setup::{authorization, enable_auth, fast_auth, log_in, server_with_auth_options};
+use super::setup::{
+    PASSWORD, authorization, basic, enable_auth, fast_auth, log_in, server_with_auth_options,
+};
 use crate::api::handlers::client::{prefix_range, with_fields};
 use crate::api::handlers::fixture::ApiFixture;
 use crate::api::handlers::websocket_client::WebSocketClient;
@@ -138,6 +144,66 @@ fn a_watch_is_aborted_when_its_user_loses_the_permission() {
     server.call_as(&root, "/v3/auth/user/revoke", json!({"name": "alice", "role": "limited"}));
     put(b"3");
     assert!(watch.is_closed());
+}
+
+#[test]
+fn disabling_authentication_takes_nothing_from_a_stream() {
+    let server = server_with_users();
+    let root = log_in(&server, "root");
+    let alice = log_in(&server, "alice");
+    let mut watches =
+        WebSocketClient::open_with_headers(&server, "/v3/watch", &[&authorization(&alice)]);
+    watches.send(json!({"create_request": {"key": b64(b"a")}}));
+    assert_eq!(watches.receive()["result"]["created"], true);
+
+    server.call_as(&root, "/v3/auth/disable", json!({}));
+    server.put("a", "1");
+    assert_eq!(watches.receive()["result"]["events"][0]["kv"]["key"], b64(b"a"));
+
+    // Like any other client, alice may now read every key.
+    watches.send(json!({"create_request": {"key": b64(b"private")}}));
+    assert_eq!(watches.receive()["result"]["canceled"], Value::Null);
+}
+
+#[test]
+fn a_stream_ends_when_authentication_is_enabled_again() {
+    let server = server_with_users();
+    let root = log_in(&server, "root");
+    let request = json!({"create_request": {"key": b64(b"a")}});
+    let mut watch = server.open_stream("POST", "/v3/watch", &[&authorization(&root)], request);
+    assert_eq!(watch.message()["result"]["created"], true);
+
+    server.call_as(&root, "/v3/auth/disable", json!({}));
+    server.call("/v3/auth/enable", "{}");
+
+    assert!(watch.is_closed());
+}
+
+/// As in etcd, receiving events does not count as using the login.
+#[test]
+#[ignore = "slow"]
+fn an_unused_login_keeps_its_watches_but_starts_no_others() {
+    let token_ttl = Duration::from_secs(2);
+    let server = server_with_auth_options(auth::Options { token_ttl, ..fast_auth() });
+    enable_auth(&server, &[json!({"key": b64(b"a")})]);
+    let login = authorization(&log_in(&server, "alice"));
+    let mut renewals =
+        WebSocketClient::open_with_headers(&server, "/v3/lease/keepalive", &[&login]);
+    let mut watches = WebSocketClient::open_with_headers(&server, "/v3/watch", &[&login]);
+    let create = json!({"create_request": {"key": b64(b"a")}});
+    watches.send(create.clone());
+    assert_eq!(watches.receive()["result"]["canceled"], Value::Null);
+
+    // Any request that would show the expiry would also put it off.
+    thread::sleep(token_ttl);
+
+    server.call_as(&basic("root", PASSWORD), "/v3/kv/put", json!({"key": b64(b"a")}));
+    assert_eq!(watches.receive()["result"]["events"][0]["kv"]["key"], b64(b"a"));
+    watches.send(create);
+    let reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+    assert_eq!(watches.receive()["result"]["cancel_reason"], reason);
+    renewals.send(json!({"ID": 7}));
+    assert_eq!(renewals.receive()["error"]["message"], "etcdserver: invalid auth token");
 }
 
 /// The current revision would reveal when something changes.

@@ -9,6 +9,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -46,7 +47,7 @@ pub(super) mod code {
 
 /// How a call ended.
 #[derive(Debug, PartialEq)]
-pub(super) struct Status {
+pub(crate) struct Status {
     pub(super) code: i32,
     pub(super) message: String,
 }
@@ -69,7 +70,7 @@ thread_local! {
 }
 
 /// Runs the asynchronous part of a test, and fails if it hangs.
-pub(super) fn run(scenario: impl Future<Output = ()>) {
+pub(crate) fn run(scenario: impl Future<Output = ()>) {
     let timeout = async {
         // A scenario may have thousands of round trips.
         smol::Timer::after(2 * wait::TIMEOUT).await;
@@ -88,7 +89,7 @@ pub(super) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> smol
 }
 
 /// Adds the prefix of an uncompressed message.
-pub(super) fn frame(protobuf: &[u8]) -> Bytes {
+pub(crate) fn frame(protobuf: &[u8]) -> Bytes {
     let length = u32::try_from(protobuf.len()).unwrap();
     [&[0], &length.to_be_bytes()[..], protobuf].concat().into()
 }
@@ -99,15 +100,19 @@ pub(super) fn encode(message: &impl Message) -> Bytes {
 
 /// One HTTP/2 connection. Clones share the connection.
 #[derive(Clone)]
-pub(super) struct GrpcClient {
-    pub(super) http2: SendRequest<Bytes>,
+pub(crate) struct GrpcClient {
+    pub(crate) http2: SendRequest<Bytes>,
     /// Reads and writes the socket. Dropping the last clone closes the connection.
     _driver: Rc<smol::Task<Result<(), h2::Error>>>,
 }
 
 impl GrpcClient {
     pub(super) async fn connect(server: &ApiFixture) -> GrpcClient {
-        let socket = TcpStream::connect(server.address).await.unwrap();
+        GrpcClient::connect_to(server.address).await
+    }
+
+    pub(crate) async fn connect_to(address: SocketAddr) -> GrpcClient {
+        let socket = TcpStream::connect(address).await.unwrap();
         socket.set_nodelay(true).unwrap();
 
         // As in real gRPC clients, the window is so large that an unread stream does not block
@@ -139,7 +144,7 @@ impl GrpcClient {
     }
 
     /// Makes a unary call with extra headers and any bytes as its body.
-    pub(super) async fn unary_raw<M: Message>(
+    pub(crate) async fn unary_raw<M: Message>(
         &mut self,
         path: &str,
         headers: &[(&str, &str)],

@@ -1,6 +1,6 @@
 //! The gRPC API, which etcd's own clients use.
 
-mod client;
+pub(super) mod client;
 mod deadlines;
 mod errors;
 mod etcd_clients;
