@@ -1,6 +1,6 @@
-//! Programs that use a released Rust client still compile.
+//! Programs that use the previous release's Rust client still compile.
 //!
-//! If this file stops compiling, so do those programs: keep the released type, and add a new one.
+//! If this file stops compiling, so do those programs. `CONTRIBUTING.md` says when that is allowed.
 //! `tests/tools/client-api` checks the rest of the API.
 
 use std::borrow::Borrow;
