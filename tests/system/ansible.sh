@@ -71,8 +71,7 @@ reflash() { on "$1" dpkg --purge solder >/dev/null 2>&1; }
 
 # expect_cluster [FLAG...]: the three boards are the voters of one cluster, which has the key `lamp`.
 expect_cluster() {
-    # Versions before 0.6 print "one may fail".
-    local is_voting='solder status "$@" | grep -E "one may fail|Healthy: .* tolerates 1" && echo voting'
+    local is_voting='solder status "$@" | grep -E "Healthy: .* tolerates 1" && echo voting'
     soon voting $hall sh -c "$is_voting" - "$@"
     expect '3 boards' $hall sh -c 'solder status "$@" || true' - "$@"
     for board in "${boards[@]}"; do expect bright "$board" solder get lamp "$@"; done
@@ -109,7 +108,7 @@ test_install() {
 
 test_upgrade() {
     say '== nothing changes while a board is too old for a rolling upgrade'
-    on $attic sed -i.real '/^Package: solder$/,/^$/ s/^Version: .*/Version: 0.4.0-1/' /var/lib/dpkg/status
+    on $attic sed -i.real '/^Package: solder$/,/^$/ s/^Version: .*/Version: 0.5.0-1/' /var/lib/dpkg/status
     stops_with 'Stop Solder on all boards' new
     expect_no_change
     on $attic mv /var/lib/dpkg/status.real /var/lib/dpkg/status

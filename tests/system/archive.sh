@@ -126,6 +126,20 @@ test_archive() {
     printf '#!/bin/sh\ncase $1 in --version) echo solder 0.4.0 ;; backup) echo old >"$3" ;; esac\n' >"$root/usr/bin/solder"
     inside /home/alice/install
     check 'an upgrade first saves a backup with the installed version' old "$(cat "$root"/var/backups/solder/before-upgrade-0.4.0-*)"
+
+    check 'an upgrade from the previous release is silent' '' "$(upgrade_warning 0.6.0 0.6.0)"
+    check 'an upgrade that skips a version warns' 'with version 0.5.0' "$(upgrade_warning 0.5.0 0.5.0)"
+    check 'an upgrade warns about an older board' 'with version 0.5, which another board runs' "$(upgrade_warning 0.6.0 0.5.0)"
+    check 'data in the current format needs no backup' '' "$(find "$root/var/backups/solder" -name 'before-upgrade-0.[56].*')"
+}
+
+# upgrade_warning INSTALLED OTHER: upgrades a board whose cluster has a board with version OTHER, and prints the end of the warning.
+upgrade_warning() {
+    cat >"$root/usr/bin/solder" <<END
+#!/bin/sh
+case \$1 in --version) echo solder $1 ;; status) echo '{"version":"$2"}' ;; esac
+END
+    inside /home/alice/install 2>&1 | sed -n 's/.*cannot share a cluster //p'
 }
 
 # writers_after_udev_rule SUBSYSTEM FILE GROUP: runs the udev rule for SUBSYSTEM on a fake device whose FILE has GROUP,

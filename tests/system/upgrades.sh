@@ -48,9 +48,9 @@ url=$(on kitchen solder invite 2>/dev/null | tail -n 1)
 for board in hall attic; do
     on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board does not join"
 done
-# Wait up to a minute until all three boards vote. Versions before 0.6 print "one may fail".
+# Wait up to a minute until all three boards vote.
 for _ in {1..120}; do
-    if on kitchen solder status | grep -E 'boards[:,] one may fail|Healthy: 3 boards, tolerates' >/dev/null; then break; fi
+    if on kitchen solder status | grep 'Healthy: 3 boards, tolerates' >/dev/null; then break; fi
     sleep 0.5
 done
 on kitchen solder status || fail "three boards are not well"

@@ -43,11 +43,11 @@
 - name: Stop at a board that is too old to share a cluster with this version
   ansible.builtin.fail:
     msg: >-
-      {{ outdated | join(', ') }}: versions before 0.5.0 cannot be upgraded one board at a time.
+      {{ outdated | join(', ') }}: versions before 0.6.0 cannot be upgraded one board at a time.
       Stop Solder on all boards, and install the new package on each. Then run the playbook again.
   vars:
     outdated: >-
-      {{ solder_boards | selectattr('cluster', 'defined') | selectattr('version', 'match', '0[.][1234][.]')
+      {{ solder_boards | selectattr('cluster', 'defined') | selectattr('version', 'match', '0[.][1-5][.]')
          | map(attribute='host') | list }}
   run_once: true
   when: outdated | length > 0
