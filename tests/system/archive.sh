@@ -175,20 +175,20 @@ container_setting() { in_container check-config "${@:2}" 2>&1 | sed -n "s/^$1 *=
 
 # The image must run, and must keep its defaults for the data directory and the client address when it gets arguments.
 test_image() {
-    local image_env
     mkdir "$work"/{image,container}
     tar -xf "$work"/packages/*.oci.tar -C "$work/image"
-    # The Python program unpacks the image's first layer into $work/container, and prints the image's environment.
-    mapfile -t image_env < <(
-        python3 - "$work" <<'PYTHON'
+    # The Python program unpacks the image's first layer into $work/container, and writes each list of its config to a file.
+    python3 - "$work" <<'PYTHON'
 import json, subprocess, sys
 work = sys.argv[1]
 blob = lambda entry: f"{work}/image/blobs/{entry['digest'].replace(':', '/')}"
 manifest = json.load(open(blob(json.load(open(f"{work}/image/index.json"))["manifests"][0])))
 subprocess.run(["tar", "-xf", blob(manifest["layers"][0]), "-C", f"{work}/container"], check=True)
-print(*json.load(open(blob(manifest["config"])))["config"]["Env"], sep="\n")
+config = json.load(open(blob(manifest["config"])))["config"]
+for name in ("Env", "Entrypoint", "Cmd"):
+    print(*config[name], sep="\n", file=open(f"{work}/image/{name}", "w"))
 PYTHON
-    )
+    mapfile -t image_env <"$work/image/Env"
     check 'the image runs' "$("$binary" version)" "$(in_container version 2>&1)"
     check 'the image runs as etcd' 'etcd Version' \
         "$(env -i "${image_env[@]}" "$(command -v chroot)" "$work/container" etcd --version | grep -o '^etcd Version')"
@@ -197,6 +197,115 @@ PYTHON
     # Outside a container, the member `a` stores its data in ./a.solder by default.
     mkdir -p "$work/container/a.solder/db"
     check 'a container keeps using an existing store' /a.solder "$(container_setting data-dir --name a)"
+    rm -r "$work/container/a.solder"
+}
+
+# create_machine NAME SUBNET: creates a network namespace with the address SUBNET.2, whose router is this namespace, SUBNET.1.
+create_machine() {
+    touch "$work/$1.net"
+    unshare --net="$work/$1.net" ip link set lo up
+    ip link add "to-$1" type veth peer name eth0 netns "$work/$1.net"
+    ip address add "$2.1/24" dev "to-$1"
+    ip link set "to-$1" up
+    on "$1" sh -ec "ip address add $2.2/24 dev eth0; ip link set eth0 up; ip route add default via $2.1"
+}
+
+# on MACHINE COMMAND...
+on() { nsenter --net="$work/$1.net" "${@:2}"; }
+
+# The host `kitchen`, 10.9.0.1, publishes the ports of its container. The machine `hall` is on the same network.
+create_network() {
+    ip link set lo up
+    create_machine kitchen 172.17.0
+    create_machine hall 10.9.0
+    echo 1 >/proc/sys/net/ipv4/ip_forward
+    nft 'add table ip ports; add chain ip ports published { type nat hook prerouting priority -100; }'
+    nft add rule ip ports published ip daddr 10.9.0.1 tcp dport '{ 2379, 2380 }' dnat to 172.17.0.2
+}
+
+# run_container NAME [ARGUMENT...]: starts a new container in the network namespace NAME, with that hostname and the volume NAME.
+run_container() {
+    local name=$1 dir=$work/$1.root entry_point
+    shift
+    mapfile -t entry_point <"$work/image/Entrypoint"
+    # shellcheck disable=SC2046 # no word has a space
+    [ $# -gt 0 ] || set -- $(cat "$work/image/Cmd")
+
+    rm -rf "$dir" && cp -a "$work/container" "$dir"
+    mkdir -p "$dir"/{proc,dev} "$work/$name.volume"
+    touch "$dir/dev/null"
+    # shellcheck disable=SC2016 # the inner shell expands these
+    nsenter --net="$work/$name.net" unshare --mount --uts sh -ec '
+        hostname "$1"; mount -t proc proc "$2/proc"; mount --bind /dev/null "$2/dev/null"; mount --bind "$3" "$2/data"
+        shift 3; exec "$@"' - "$name" "$dir" "$work/$name.volume" \
+        env -i "${image_env[@]}" "$(command -v chroot)" "$dir" "${entry_point[@]}" "$@" 2>"$work/$name.log" &
+    containers[$name]=$!
+
+    for _ in {1..150}; do
+        if exec_in "$name" solder endpoint health &>/dev/null; then return; fi
+        sleep 0.2
+    done
+    check "the container $name becomes healthy" '' "$(cat "$work/$name.log")"
+}
+
+# exec_in NAME COMMAND...: does what `podman exec` does.
+exec_in() {
+    env -i "${image_env[@]}" "$(command -v nsenter)" --target "${containers[$1]}" --net --uts --mount \
+        "$(command -v chroot)" "$work/$1.root" "${@:2}"
+}
+
+stop_containers() {
+    local pid
+    for pid in "${containers[@]}"; do kill "$pid" && wait "$pid"; done
+    containers=()
+}
+
+# status_from_hall URL CURL_ARGUMENT...: prints the HTTP status, or 000 without a response.
+status_from_hall() {
+    on hall curl --silent --noproxy '*' --max-time 10 --output /dev/null --write-out '%{http_code}' \
+        --resolve kitchen.local:2379:10.9.0.1 "$@" || true
+}
+
+# Follows "Containers" in docs/operate/install.md.
+test_container_access() {
+    local url header secure=(https://kitchen.local:2379/kv/lamp --cacert "$work/solder-ca.crt")
+    run_container kitchen
+    check 'a container serves its own commands' OK "$(exec_in kitchen solder put lamp on)"
+    check 'a new container is closed to other machines' 000 "$(status_from_hall http://10.9.0.1:2379/kv/lamp)"
+
+    exec_in kitchen solder access new app --token-file /tmp/token --ca-file /tmp/solder-ca.crt &>/dev/null
+    cp "$work"/kitchen.root/tmp/{token,solder-ca.crt} "$work"
+    header="Authorization: Bearer $(<"$work/token")"
+    check 'a container accepts its token' 200 "$(status_from_hall "${secure[@]}" --header "$header")"
+    check 'a container rejects HTTPS without a token' 401 "$(status_from_hall "${secure[@]}")"
+    check 'a container rejects plain HTTP' '' "$(status_from_hall http://10.9.0.1:2379/kv/lamp | grep '^2')"
+
+    url=$(exec_in kitchen solder access new laptop 2>/dev/null | tail -n 1)
+    on hall env HOME="$work" "$binary" login <<<"${url/172.17.0.2/10.9.0.1}" &>/dev/null || true
+    check "a laptop logs in at the host's address" on "$(on hall env HOME="$work" "$binary" get lamp --print-value-only 2>&1)"
+
+    stop_containers
+    run_container kitchen
+    check 'a volume keeps the data and the token' 200 \
+        "$(status_from_hall "${secure[@]}" --header "$header" --retry 10 --retry-delay 1 --retry-connrefused)"
+    stop_containers
+}
+
+# The container on `hall` uses its host's network.
+test_container_cluster() {
+    local url
+    rm -rf "$work/kitchen.volume"
+    run_container kitchen serve --initial-advertise-peer-urls=http://10.9.0.1:2380
+    exec_in kitchen solder put lamp on >/dev/null
+
+    url=$(exec_in kitchen solder invite 2>/dev/null | tail -n 1)
+    check "an invitation has the host's address" https://10.9.0.1:2380 "${url:0:21}"
+    run_container hall serve --discovery "$url"
+    check 'a container joins through a published port' on "$(exec_in hall solder get lamp --print-value-only 2>&1)"
+
+    url=$(exec_in hall solder access new laptop 2>/dev/null | tail -n 1)
+    check 'a token works unchanged with host networking' on "$("$binary" --endpoints "$url" get lamp --print-value-only 2>&1)"
+    stop_containers
 }
 
 # Prints each relative link of the installed manual that leads nowhere.
@@ -219,4 +328,9 @@ test_archive
 test_documents
 test_udev_rules
 test_image
+declare -A containers=()
+trap stop_containers EXIT
+create_network
+test_container_access
+test_container_cluster
 [ "$failures" = 0 ]
