@@ -31,6 +31,7 @@ mod overload;
 mod pigpio;
 mod polarity;
 mod recipes;
+mod released;
 mod reload;
 mod restart_loops;
 mod rule_limit;

@@ -5,29 +5,19 @@
 
 use std::fs;
 
-use test_support::{Cli, Server, assert_contains, repo_path, require};
+use test_support::{Server, assert_contains};
 
 use super::card::Card;
 use super::fixture::{DAMAGED, assert_never_damaged, check_store};
-use crate::devices::fixture::{output_config, run_fail_safe_with_flags, set_config};
+use crate::devices::fixture::{
+    output_config, run_fail_safe_with_flags, set_config, unpack_release,
+};
 
 /// What `solder endpoint hashkv` of version 0.3.0 reports for the sample.
 const RELEASED_HASH: u32 = 2_588_532_491;
 
 fn unpack_sample() -> Server {
-    unpack("0.3.0/data.tar.gz", "kitchen")
-}
-
-fn unpack(archive: &str, name: &str) -> Server {
-    require::solder();
-    if rustix::param::page_size() != 4096 {
-        require::missing_kernel_feature("4 KiB pages");
-    }
-
-    let server = Server::new().args(["--name", name]);
-    let archive = repo_path("tests/data").join(archive);
-    Cli::new().program("tar").current_dir(server.dir()).ok(["-xzf", archive.to_str().unwrap()]);
-    server
+    unpack_release("0.3.0/data.tar.gz", "kitchen")
 }
 
 #[test]
@@ -78,7 +68,7 @@ fn data_that_cannot_be_upgraded_stays_unchanged_while_the_server_reports_why() {
 }
 
 fn unpack_outputs(version: &str) -> Server {
-    let mut server = unpack(&format!("{version}/outputs.tar.gz"), "m0");
+    let mut server = unpack_release(&format!("{version}/outputs.tar.gz"), "m0");
     let outputs =
         [("lamp", 17), ("pump", 18), ("heater", 22)].map(|(name, line)| output_config(name, line));
     set_config(&mut server, &format!("gpio = 'simulated'\n{}", outputs.concat()));
@@ -97,7 +87,7 @@ fn assert_guarded(server: &Server) {
 #[ignore = "needs 4 KiB pages"]
 fn every_release_keeps_its_outputs_limits_and_overrides() {
     for (version, has_guards) in
-        [("0.2.0", false), ("0.3.0", true), ("0.4.0", true), ("0.5.0", true)]
+        [("0.2.0", false), ("0.3.0", true), ("0.4.0", true), ("0.5.0", true), ("0.6.0", true)]
     {
         let mut server = unpack_outputs(version).started();
 
