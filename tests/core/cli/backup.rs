@@ -1,7 +1,8 @@
 //! `solder backup` and `solder snapshot`: saving a snapshot to a file or to standard output, and
 //! reading it back. Also the JSON results of the other maintenance commands.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::thread;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -49,6 +50,23 @@ fn backup_saves_a_snapshot_to_a_file() {
     assert_eq!(output.stdout, "Snapshot saved at backup.db\n");
     assert_contains(&output.stderr, "It leaves out access tokens");
     assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
+}
+
+#[test]
+fn a_snapshot_is_private_even_if_its_temporary_file_was_public() {
+    let mut server = server_with_one_key();
+    let cli = server.cli().current_dir(server.dir());
+    for name in ["online.part", "offline.partial"] {
+        fs::write(server.path(name), "left behind").unwrap();
+        fs::set_permissions(server.path(name), Permissions::from_mode(0o644)).unwrap();
+    }
+
+    cli.ok("snapshot save online");
+    server.terminate();
+    cli.ok("snapshot save offline --data-dir data");
+
+    let mode = |name| fs::metadata(server.path(name)).unwrap().permissions().mode() & 0o777;
+    assert_eq!([mode("online"), mode("offline")], [0o600, 0o600]);
 }
 
 #[test]

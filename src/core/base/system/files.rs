@@ -37,9 +37,6 @@ pub fn restrict_to_owner(path: &Path) {
 pub fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let temporary = with_suffix(path, ".new");
     let mut file = create_temporary(&temporary)?;
-    // A temporary file that was left behind may have other permissions. FAT cannot change them.
-    let _ = file.set_permissions(Permissions::from_mode(PRIVATE_FILE));
-
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     rename_durably(&temporary, path)
@@ -62,7 +59,7 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     sync_directory(to.parent().unwrap_or(to))
 }
 
-/// Creates or truncates a file. Only its owner can read a new file. Fails if the path is a link.
+/// Creates or truncates a file. Only its owner can read it. Fails if the path is a link.
 pub fn create_private(path: &Path) -> io::Result<File> {
     let file = open_private(path)?;
     if file.metadata()?.len() > 0 {
@@ -86,7 +83,11 @@ fn open_private(path: &Path) -> io::Result<File> {
         let path = path.display();
         return Err(io::Error::other(format!("{path} is a link. Remove it, then try again")));
     }
-    opened
+
+    let file = opened?;
+    // A file that was left behind may have other permissions. FAT cannot change them.
+    let _ = file.set_permissions(Permissions::from_mode(PRIVATE_FILE));
+    Ok(file)
 }
 
 /// Like `create_private`, for a file that gets another name when it is complete. Waits while another
