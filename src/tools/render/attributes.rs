@@ -15,6 +15,11 @@ const ACL: &[u8] = b"system.posix_acl_access";
 /// These attributes vouch for the old content.
 const CONTENT_BOUND: [&[u8]; 3] = [b"security.capability", b"security.evm", b"security.ima"];
 
+pub(super) fn has_acl(path: &Path) -> bool {
+    // An empty buffer asks only for the size.
+    !matches!(lgetxattr(path, ACL, &mut [0_u8; 0][..]), Err(Errno::NODATA | Errno::NOTSUP))
+}
+
 /// Fails only if the ACL cannot be copied, because other users might then get access.
 pub(super) fn copy_all(source: &Path, target: &File) -> io::Result<()> {
     let mut list = vec![0; BYTES_MAX];

@@ -15,7 +15,8 @@ use crate::render::{self, OutputFile, ReloadCommands, RenderReport, Template};
 pub(crate) struct RenderArgs {
     /// The Jinja template file. It can use get("key"), keys("prefix/"), services("name") and self.
     template: PathBuf,
-    /// The file to write. A symbolic link is followed. With '-', print the output once and exit.
+    /// The file to write. A symbolic link is followed. A new file is private, unless everyone can read
+    /// the template. With '-', print the output once and exit.
     file: PathBuf,
     /// Validate the new file with this shell command. If the command contains {}, Solder replaces
     /// {} with the new file's path, and runs the command before replacing the old file.
@@ -76,7 +77,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
 
     let RenderArgs { check, reload, min_interval, time_limit, .. } = args;
     let commands = ReloadCommands { check, reload, min_interval, time_limit };
-    let target = OutputFile::new(file, commands, in_place);
+    let target = OutputFile::new(file, template.path.clone(), commands, in_place);
     if once {
         let report = render::write_once(&template, &target, splay).await?;
         return session.printer().print_change(&report, report.written);

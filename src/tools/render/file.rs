@@ -14,7 +14,7 @@ use async_io::Timer;
 use solder_process::{CliError, CliResult, ErrorCode, go};
 
 use super::locked_file::LockedFile;
-use super::{quote, shell};
+use super::{new_mode, quote, shell};
 
 /// How often to try again to lock a directory that another process has locked.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -36,6 +36,8 @@ pub(crate) struct ReloadCommands {
 /// The output file, with its check and reload commands.
 pub(crate) struct OutputFile {
     pub(super) path: PathBuf,
+    /// Decides who may read a new file.
+    template: PathBuf,
     pub(super) commands: ReloadCommands,
     in_place: bool,
     /// The earliest time for the next change that `--min-interval` allows.
@@ -43,9 +45,14 @@ pub(crate) struct OutputFile {
 }
 
 impl OutputFile {
-    pub(crate) fn new(path: PathBuf, commands: ReloadCommands, in_place: bool) -> OutputFile {
+    pub(crate) fn new(
+        path: PathBuf,
+        template: PathBuf,
+        commands: ReloadCommands,
+        in_place: bool,
+    ) -> OutputFile {
         let path = std::path::absolute(&path).unwrap_or(path);
-        OutputFile { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
+        OutputFile { path, template, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
     }
 
     /// The message to print after `install` has succeeded.
@@ -148,7 +155,8 @@ impl OutputFile {
         needs_reload: &mut bool,
     ) -> CliResult {
         let unwritable = |error: io::Error| self.write_error(&error);
-        locked.prepare(text).map_err(unwritable)?;
+        let new_file_mode = new_mode::choose(&self.template, locked.path());
+        locked.prepare(text, new_file_mode).map_err(unwritable)?;
 
         // A check with `{}` is given the path of the new text, so it runs before the swap. Any
         // other check reads the real path, so it runs after the swap.

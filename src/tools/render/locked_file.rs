@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FlockOperation, flock};
 use solder_base::system;
 
-use super::attributes;
+use super::{attributes, new_mode};
 
 /// The kernel's limit on a chain of symlinks.
 const SYMLINKS_MAX: usize = 40;
@@ -76,6 +76,11 @@ impl LockedFile {
         })
     }
 
+    /// The output file, after following symlinks.
+    pub(super) fn path(&self) -> &Path {
+        &self.file
+    }
+
     pub(super) fn has_content(&self, text: &[u8]) -> bool {
         fs::read(&self.file).is_ok_and(|content| content == text)
     }
@@ -94,9 +99,9 @@ impl LockedFile {
     }
 
     /// Backs up the old file, and writes the new text to a hidden file.
-    pub(super) fn prepare(&self, text: &[u8]) -> io::Result<()> {
+    pub(super) fn prepare(&self, text: &[u8], new_file_mode: u32) -> io::Result<()> {
         self.back_up()?;
-        self.write_new(text)
+        self.write_new(text, new_file_mode)
     }
 
     fn back_up(&self) -> io::Result<()> {
@@ -113,28 +118,29 @@ impl LockedFile {
         }
 
         // Copy the file instead. Links also do not work across mounts or on FAT, as in /boot.
-        self.write_new(&fs::read(&self.file)?)?;
+        self.write_new(&fs::read(&self.file)?, new_mode::PRIVATE)?;
         system::rename_durably(&self.new, &self.old)
     }
 
     /// Writes `text` durably to the `new` path, with the owner, permissions and attributes of the
-    /// output file if that exists.
-    fn write_new(&self, text: &[u8]) -> io::Result<()> {
+    /// output file if that exists, and otherwise with `new_file_mode`.
+    fn write_new(&self, text: &[u8], new_file_mode: u32) -> io::Result<()> {
         // The text stays private until it has the permissions of the file that it replaces.
         let metadata = fs::metadata(&self.file).ok();
-        let mode = if metadata.is_some() { 0o600 } else { 0o644 };
+        let mode = if metadata.is_some() { new_mode::PRIVATE } else { new_file_mode };
         let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.new)?;
         new.write_all(text)?;
 
         if let Some(metadata) = metadata {
             let owner_changed = fchown(&new, Some(metadata.uid()), Some(metadata.gid()));
             let attributes_copied = attributes::copy_all(&self.file, &new);
-            // A file that is overwritten keeps both anyway.
-            if !self.in_place {
-                owner_changed?;
-                attributes_copied?;
+            match owner_changed.and(attributes_copied) {
+                Ok(()) => new.set_permissions(metadata.permissions())?,
+                // A file that is overwritten keeps both anyway. The copy stays private, because the
+                // same mode would admit other users.
+                Err(_) if self.in_place => {}
+                Err(error) => return Err(error),
             }
-            new.set_permissions(metadata.permissions())?;
         }
         new.sync_all()
     }
@@ -263,7 +269,7 @@ mod tests {
         }
 
         let is_committed = last_step == Step::Commit;
-        locked.prepare(b"new").unwrap();
+        locked.prepare(b"new", new_mode::PRIVATE).unwrap();
         if last_step >= Step::Swap {
             locked.swap().unwrap();
         }

@@ -18,6 +18,7 @@ mod lines;
 mod locked_file;
 mod marks;
 mod missing;
+mod new_mode;
 pub(crate) mod quote;
 mod reader;
 mod render_loop;

@@ -159,6 +159,113 @@ fn check_link_mode_and_owner(uid: Option<u32>, gid: Option<u32>) {
     assert_eq!(after.gid(), before.gid());
 }
 
+fn set_mode(fixture: &RenderFixture, name: &str, mode: u32) {
+    fs::set_permissions(fixture.path(name), Permissions::from_mode(mode)).unwrap();
+}
+
+/// Renders a new file `out` with this umask. Returns its mode, which the temporary file must have
+/// had too.
+#[track_caller]
+fn mode_of_new_file(fixture: &RenderFixture, template: &str, umask: &str) -> u32 {
+    let set_umask = format!(r#"umask {umask} && exec "$@""#);
+    let cli = fixture.cli().wrapper(["sh", "-c", &set_umask, "-"]).stdin("text");
+    cli.ok(format!("render {template} out --once --check 'stat -c %a {{}} >staged'"));
+
+    let mode = fs::metadata(fixture.path("out")).unwrap().mode() & 0o777;
+    assert_eq!(fixture.read_file_or_empty("staged"), format!("{mode:o}\n"));
+    fs::remove_file(fixture.path("out")).unwrap();
+    mode
+}
+
+#[test]
+fn a_new_file_is_private_unless_everyone_can_read_its_template() {
+    let fixture = RenderFixture::with_template("text");
+    // The new file may get another group than the template, so its group has no more rights than
+    // other users.
+    for (template_mode, umask, expected) in [
+        (0o600, "000", 0o600),
+        (0o640, "022", 0o600),
+        (0o604, "022", 0o600),
+        (0o644, "077", 0o600),
+        (0o644, "022", 0o644),
+        (0o777, "000", 0o644),
+    ] {
+        set_mode(&fixture, "in.j2", template_mode);
+        let mode = mode_of_new_file(&fixture, "in.j2", umask);
+        assert_eq!(mode, expected, "template {template_mode:o}, umask {umask}");
+    }
+
+    assert_eq!(mode_of_new_file(&fixture, "/dev/stdin", "022"), 0o600);
+}
+
+/// The package's `/etc/solder/render` is such a directory.
+#[test]
+fn a_template_in_a_private_directory_gives_a_private_file() {
+    let fixture = RenderFixture::new();
+    fs::create_dir_all(fixture.path("outer/inner")).unwrap();
+    fixture.write_file("outer/inner/in.j2", "text");
+    set_mode(&fixture, "outer/inner/in.j2", 0o644);
+    set_mode(&fixture, "outer/inner", 0o755);
+    symlink("outer/inner/in.j2", fixture.path("link")).unwrap();
+
+    for (dir_mode, expected) in [(0o700, 0o600), (0o750, 0o600), (0o711, 0o644)] {
+        set_mode(&fixture, "outer", dir_mode);
+        for template in ["outer/inner/in.j2", "link"] {
+            assert_eq!(mode_of_new_file(&fixture, template, "022"), expected, "{dir_mode:o}");
+        }
+    }
+
+    // A directory that also contains the output hides both files.
+    set_mode(&fixture, ".", 0o700);
+    assert_eq!(mode_of_new_file(&fixture, "link", "022"), 0o644);
+}
+
+#[test]
+fn a_template_with_an_acl_gives_a_private_file() {
+    /// A version, and then user::rw-, user:root:---, group::r--, mask::r-- and other::r--.
+    const ACL: &[u8] = b"\x02\0\0\0\
+        \x01\0\x06\0\xff\xff\xff\xff\
+        \x02\0\0\0\0\0\0\0\
+        \x04\0\x04\0\xff\xff\xff\xff\
+        \x10\0\x04\0\xff\xff\xff\xff\
+        \x20\0\x04\0\xff\xff\xff\xff";
+
+    let fixture = RenderFixture::with_template("text");
+    match setxattr(fixture.path("in.j2"), "system.posix_acl_access", ACL, XattrFlags::empty()) {
+        Err(Errno::NOTSUP) => return eprintln!("skipped: the file system lacks ACLs"),
+        result => result.unwrap(),
+    }
+
+    assert_eq!(mode_of_new_file(&fixture, "in.j2", "022"), 0o600);
+}
+
+#[test]
+fn an_existing_file_stays_readable_with_a_private_template() {
+    let fixture = fixture_with_linked_output();
+    set_mode(&fixture, "in.j2", 0o600);
+    set_mode(&fixture, "real", 0o644);
+
+    fixture.cli().ok("render in.j2 out --once");
+
+    assert_eq!(fs::metadata(fixture.path("real")).unwrap().mode() & 0o777, 0o644);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_temporary_file_that_cannot_get_the_group_stays_private() {
+    require::root("to change the owner of a file");
+    require::programs(&["setpriv"]);
+    let fixture = fixture_with_linked_output();
+    set_mode(&fixture, "real", 0o640);
+    chown(fixture.path("real"), None, Some(34)).unwrap();
+
+    let cli = fixture.cli().wrapper(["setpriv", "--bounding-set=-chown", "--inh-caps=-chown"]);
+    cli.ok("render in.j2 out --once --in-place --check 'stat -c %a {} .real.solder-old >staged'");
+
+    assert_eq!(fixture.read_file_or_empty("staged"), "600\n600\n");
+    assert_eq!(fixture.read_file_or_empty("real"), "new");
+}
+
 #[test]
 fn an_unchanged_file_is_neither_checked_nor_reloaded() {
     let fixture = fixture_with_linked_output();

@@ -195,7 +195,6 @@ impl Collector<'_> {
             let _ = self.try_add(real.parent().unwrap_or(&real));
 
             match Entry::read(&real, self.board.owner) {
-                Ok(file) if file.has_default_access() => {}
                 Ok(file) => files.push(file.with_content(Vec::new())),
                 Err(error) => self.omit(&real, format!("its mode and owner: {error}")),
             }

@@ -76,11 +76,6 @@ impl Entry {
         self
     }
 
-    /// Whether `solder-render@.service` would create the file with this owner and mode.
-    pub(super) fn has_default_access(&self) -> bool {
-        self.user == ROOT && self.group == ROOT && self.mode == 0o644
-    }
-
     /// Whether only the owner and the group have access.
     pub(super) fn is_private(&self) -> bool {
         self.mode & 0o007 == 0

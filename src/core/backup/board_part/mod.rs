@@ -57,8 +57,8 @@ pub struct BoardPart {
     config_dir: PathBuf,
     /// A directory comes before its files.
     entries: Vec<Entry>,
-    /// The rendered files that have their own mode or owner, without their content. `solder render`
-    /// keeps both, but creates a missing file for everyone to read.
+    /// The mode and owner of each rendered file, without its content. `solder render` keeps both,
+    /// but would choose its own for a missing file.
     #[serde(default)]
     rendered: Vec<Entry>,
     /// Solder's optional units that are enabled.

@@ -68,6 +68,23 @@ fn every_command_names_a_wrong_file() {
     }
 }
 
+/// `solder render` would create a private file from a template in `/etc/solder/render`.
+#[test]
+fn a_public_rendered_file_stays_public() {
+    let hall = start_board("hall");
+    let output = hall.path("app.conf");
+    fs::create_dir(hall.path("render")).unwrap();
+    hall.write("render/app", "app.j2 ../app.conf");
+    hall.write("app.conf", "port 80");
+    fs::set_permissions(&output, Permissions::from_mode(0o644)).unwrap();
+    let backup = save_backup_with_flags(&hall, "backup", "--full");
+
+    fs::remove_file(&output).unwrap();
+    restore_backup(&hall, &backup);
+
+    assert_eq!(fs::metadata(&output).unwrap().permissions().mode() & 0o777, 0o644);
+}
+
 #[test]
 fn a_rendered_file_and_its_directory_stay_private() {
     let hall = start_board("hall");
