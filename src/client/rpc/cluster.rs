@@ -106,7 +106,7 @@ message! { exhaustive:
         /// The invitations with which the removed board could join again. If `stolen` was set, they
         /// are now revoked.
         invitations: Vec<String> = 1001,
-        /// True if the server acted on `stolen`. Version 0.1 ignores that field.
+        /// True if the server acted on `stolen`.
         is_shut_out: bool = 1002 "isShutOut",
         /// The access tokens whose clients trust the CA that is being replaced.
         accesses: Vec<String> = 1003,

@@ -17,11 +17,13 @@ use std::time::Duration;
 use async_io::{Async, Timer};
 use futures_lite::FutureExt as _;
 use futures_lite::future::yield_now;
+use solder_base::types::Bytes;
 
 use super::exchange::join::JoinSession;
 use super::exchange::{ca_key, certificate, credentials, lost_certificates, member_query};
 use super::link::{
-    Greetings, PeerEvent, PeerListener, Shared, error_text, read_greeting, session, write_greeting,
+    Greetings, PeerEvent, PeerListener, Shared, error_text, guest_proof, read_greeting, session,
+    write_greeting,
 };
 use super::protocol::{
     BYE_TIMEOUT, Greeting, PeerRejection, Purpose, greeting_check, version, with_timeout,
@@ -83,7 +85,7 @@ async fn serve(
     address: SocketAddr,
     is_tls: bool,
 ) {
-    let (stream, theirs) = match handshake(&shared, socket, is_tls).await {
+    let (mut stream, theirs) = match handshake(&shared, socket, is_tls).await {
         Ok(greeted) => greeted,
         Err(error) => {
             release_pending_slot(&shared, id);
@@ -92,13 +94,14 @@ async fn serve(
         }
     };
 
-    // A member's lane stops being pending now, and a joining board once it has proven that it may
-    // join. A single request counts as pending until it closes.
+    // A member's lane stops being pending now, a guest's lane after its proof, and a joining board
+    // once it has proven that it may join. A single request counts as pending until it closes.
     let timeout = shared.timeouts.get().handshake;
     match theirs.purpose {
         Purpose::Urgent | Purpose::Bulk => {
+            let proof = read_guest_proof(&shared, &mut stream, &theirs).await;
             release_pending_slot(&shared, id);
-            serve_member(&shared, stream, theirs, address).await;
+            serve_member(&shared, stream, theirs, &proof, address).await;
             return;
         }
         Purpose::Join => {
@@ -164,14 +167,33 @@ fn report_failed_handshake(shared: &Shared, address: SocketAddr, error: &io::Err
     }
 }
 
+/// Requests a proof from a guest that lacks nothing else. The result is empty for any other caller,
+/// and if the guest sends no proof.
+async fn read_guest_proof(
+    shared: &Shared,
+    stream: &mut PeerStream,
+    theirs: &Greeting,
+) -> Vec<Bytes> {
+    if check_member(shared, stream, theirs, &[]) != Some(PeerRejection::Unproven) {
+        return Vec::new();
+    }
+
+    let request = guest_proof::request(shared, stream, theirs);
+    match with_timeout(shared.timeouts.get().handshake, request).await {
+        Some(Ok(proof)) => proof,
+        Some(Err(_)) | None => Vec::new(),
+    }
+}
+
 /// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.
 async fn serve_member(
     shared: &Rc<Shared>,
     mut stream: PeerStream,
     theirs: Greeting,
+    proof: &[Bytes],
     address: SocketAddr,
 ) {
-    let refusal = check_member(shared, &stream, &theirs);
+    let refusal = check_member(shared, &stream, &theirs, proof);
     if refusal.is_none() && is_too_old(shared, &theirs, address) {
         // Every version treats this like an unreachable peer, and prints the two ranges.
         let refusal = Some(PeerRejection::VersionMismatch);
@@ -203,6 +225,11 @@ async fn serve_member(
         return;
     }
 
+    // The member table may have got a new guest secret while the greeting was sent.
+    if check_member(shared, &stream, &theirs, proof) == Some(PeerRejection::Unproven) {
+        return stream::close_quietly(stream).await;
+    }
+
     let peer = shared.get_or_add_peer(theirs.from);
     let is_outbound = false;
     session::run(shared.clone(), peer, stream, is_outbound, Greetings { ours, theirs }).await;
@@ -224,7 +251,12 @@ fn is_too_old(shared: &Shared, theirs: &Greeting, address: SocketAddr) -> bool {
 }
 
 /// Returns the reason for rejecting a member's connection, or `None` to accept it.
-fn check_member(shared: &Shared, stream: &PeerStream, theirs: &Greeting) -> Option<PeerRejection> {
+fn check_member(
+    shared: &Shared,
+    stream: &PeerStream,
+    theirs: &Greeting,
+    proof: &[Bytes],
+) -> Option<PeerRejection> {
     // A board that has generated its keys, instead of using configured files, trusts only its own
     // CA, so any certificate that passed the handshake is from that CA.
     let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
@@ -235,7 +267,12 @@ fn check_member(shared: &Shared, stream: &PeerStream, theirs: &Greeting) -> Opti
         return Some(PeerRejection::Restored);
     }
 
-    shared.check_caller(theirs, stream)
+    if let Some(refusal) = shared.check_caller(theirs, stream) {
+        return Some(refusal);
+    }
+    let is_unproven =
+        shared.needs_guest_proof(theirs.from) && !guest_proof::is_valid(shared, stream, proof);
+    is_unproven.then_some(PeerRejection::Unproven)
 }
 
 /// Notifies the engine of two findings, whether or not the caller is accepted:

@@ -76,10 +76,10 @@ pub use self::exchange::former_peer::GreetedBoard;
 pub use self::exchange::join::{
     JoinClient, JoinConnection, JoinCredentials, JoinError, JoinErrorKind,
 };
-pub use self::exchange::member_query::MemberListClient;
+pub use self::exchange::member_query::{MemberListClient, MemberListResponse};
 pub use self::link::{
-    AcceptMetrics, CredentialSource, JoinHandler, ListenError, LocalBoxFuture, PeerEvent,
-    PeerListener, PeerMetrics, PeerReachability, RoundTrips,
+    AcceptMetrics, CredentialSource, GuestSecret, JoinHandler, ListenError, LocalBoxFuture,
+    PeerEvent, PeerListener, PeerMetrics, PeerReachability, RoundTrips,
 };
 pub use self::peers::{Options, Peers};
 pub use self::protocol::join_proof::JoinVerifier;
@@ -106,6 +106,9 @@ pub struct PeerTable {
     /// Non-leaders must accept them, because their list may not include a new leader yet, and only
     /// that leader can send the newer list. A leader's list is always current.
     pub accepts_guests: bool,
+    /// Random values that the cluster has stored because SD cards were stolen. If there are any, a
+    /// certificate from the cluster's CA is not enough, and a guest must prove that it knows them.
+    pub guest_secrets: Vec<GuestSecret>,
     /// This board knows a leader.
     pub has_leader: bool,
 }

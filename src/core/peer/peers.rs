@@ -287,16 +287,22 @@ impl Peers {
     /// Applies the current member table. Connects to new members, and notifies and disconnects
     /// removed members. Other members keep their connections, even if their address has changed.
     pub fn set_members(&self, peer_table: PeerTable) {
-        let PeerTable { members, removed, member_list, accepts_guests, has_leader } = peer_table;
+        let PeerTable { members, removed, member_list, accepts_guests, guest_secrets, has_leader } =
+            peer_table;
 
+        // The connected guests have not proven a new secret.
         let table = &self.shared.table;
+        let is_known = |secret| table.guest_secrets.borrow().contains(secret);
+        let keeps_guests = accepts_guests && guest_secrets.iter().all(is_known);
+
+        *table.guest_secrets.borrow_mut() = guest_secrets;
         *table.removed.borrow_mut() = removed;
         *table.member_list.borrow_mut() = member_list;
         table.accepts_guests.set(accepts_guests);
         table.has_leader.set(has_leader);
 
         let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
-        self.disconnect_unlisted(&listed);
+        self.disconnect_unlisted(&listed, keeps_guests);
 
         for member in members {
             if member.id != self.shared.local.id {
@@ -305,14 +311,13 @@ impl Peers {
         }
     }
 
-    /// Drops the peers that are not in `listed`. A guest stays while guests are accepted, unless it
-    /// was removed.
-    fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>) {
+    /// Drops the peers that are not in `listed`. With `keeps_guests`, a guest stays unless it was
+    /// removed.
+    fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>, keeps_guests: bool) {
         let table = &self.shared.table;
         self.shared.peers.borrow_mut().retain(|id, peer| {
             let is_removed = table.removed.borrow().contains(id);
-            let is_accepted_guest =
-                peer.is_guest.get() && table.accepts_guests.get() && !is_removed;
+            let is_accepted_guest = peer.is_guest.get() && keeps_guests && !is_removed;
             if listed.contains(id) || is_accepted_guest {
                 return true;
             }

@@ -5,6 +5,7 @@ mod ca_key;
 mod connections;
 mod damaged_files;
 mod fixture;
+mod guest_proof;
 mod identity;
 mod join;
 mod key_auth;

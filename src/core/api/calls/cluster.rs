@@ -95,21 +95,26 @@ const STOLEN_REASON: &str = "a board's SD card was stolen";
 impl UnaryHandler for rpc::MemberEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
         let id = NodeId(self.id);
-        let removes_itself = id == api.member.id();
         let mut invitations = open_invitation_ids(api).await;
         let mut accesses = Vec::new();
 
-        // A member that removes itself stops soon afterwards, so it must do this before the
-        // removal.
-        if self.stolen && removes_itself {
-            api.member.membership().check_removable(id).await.map_err(ApiError::from_write)?;
-            (invitations, accesses) = shut_out(api).await?;
+        // This comes first, so that it holds on every board that has applied the removal.
+        let mut has_ca = false;
+        if self.stolen {
+            has_ca = report_theft(api, id).await?;
+            (invitations, accesses) = shut_out(api, has_ca).await?;
         }
 
         let remaining = remove_member(api, id, self.stolen).await?;
 
-        if self.stolen && !removes_itself {
-            (invitations, accesses) = shut_out(api).await.map_err(|_| not_shut_out_error(id))?;
+        // A running board can create more until its removal. A member that has removed itself can
+        // no longer look for them.
+        if self.stolen && id != api.member.id() {
+            let (revoked, tokens) =
+                shut_out(api, has_ca).await.map_err(|_| not_shut_out_error(id))?;
+            invitations.extend(revoked);
+            accesses = tokens;
+            api.member.certificates().wait_for_https_ca().await;
         }
 
         Ok(rpc::MemberEndResponse {
@@ -122,10 +127,21 @@ impl UnaryHandler for rpc::MemberEndRequest {
     }
 }
 
-/// Revokes what a stolen SD card could use. Returns the affected invitations and access tokens.
-async fn shut_out(api: &Api) -> HandlerResult<(Vec<String>, Vec<String>)> {
+/// Distrusts the CA key on the member's SD card. Returns false if the cluster has no CA.
+async fn report_theft(api: &Api, id: NodeId) -> ApiResult<bool> {
+    match api.member.membership().check_removable(id).await {
+        Ok(()) => {}
+        Err(Error::MemberNotFound) if api.member.membership().was_removed(id) => {}
+        Err(error) => return Err(ApiError::from_write(error)),
+    }
+    api.member.certificates().report_theft(id).await.map_err(ApiError::from_write)
+}
+
+/// Revokes all invitations. Returns them, and the access tokens whose clients trust the old CA.
+async fn shut_out(api: &Api, has_ca: bool) -> HandlerResult<(Vec<String>, Vec<String>)> {
     let invitations = invite::revoke_all(api, STOLEN_REASON).await?;
-    Ok((invitations, replace_ca(api).await?))
+    let tokens = if has_ca { api.member.auth().list_tokens().await? } else { Vec::new() };
+    Ok((invitations, tokens.into_iter().map(|token| token.name).collect()))
 }
 
 fn not_shut_out_error(id: NodeId) -> ApiError {
@@ -153,19 +169,6 @@ async fn remove_member(api: &Api, id: NodeId, is_stolen: bool) -> ApiResult<Vec<
         }
         Err(error) => Err(ApiError::from_write(error)),
     }
-}
-
-/// Requests a new HTTPS CA, because a stolen voter's SD card holds the CA key.
-/// Returns the names of the access tokens, whose clients trust the old CA.
-async fn replace_ca(api: &Api) -> HandlerResult<Vec<String>> {
-    let requested = api.member.certificates().request_new_https_ca().await;
-    let has_ca = requested.map_err(ApiError::from_write)?;
-    if !has_ca {
-        return Ok(Vec::new());
-    }
-
-    let tokens = api.member.auth().list_tokens().await?;
-    Ok(tokens.into_iter().map(|token| token.name).collect())
 }
 
 impl UnaryHandler for rpc::MemberUpdateRequest {

@@ -113,8 +113,8 @@ impl ClusterQuery {
     }
 
     async fn view(&self, urls: &[PeerUrl], timeout: Duration) -> Option<BoardView> {
-        let (greeting, list) = self.client.probe(urls, timeout).await.ok()?;
-        Some(BoardView { list, has_leader: greeting.has_leader })
+        let response = self.client.probe(urls, timeout).await.ok()?;
+        Some(BoardView { list: response.list, has_leader: response.greeting.has_leader })
     }
 
     async fn is_any_online(&self, hosts: &[PeerUrl]) -> bool {

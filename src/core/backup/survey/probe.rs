@@ -14,7 +14,7 @@ use solder_base::types::MemberRow;
 use solder_cluster::board;
 use solder_config::Settings;
 use solder_peer::{
-    ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
+    ExchangeError, Greeting, ListedMember, MemberListClient, PeerUrl, Tls, TlsIdentity,
 };
 use solder_process::{CliError, CliResult};
 
@@ -82,7 +82,9 @@ impl Prober {
 
     /// Fails if this board's own server does not respond.
     pub async fn probe(&self) -> Result<ClusterProbe, ExchangeError> {
-        let (own, MemberList { members, .. }) = self.client.probe(&self.own_urls, TIMEOUT).await?;
+        let response = self.client.probe(&self.own_urls, TIMEOUT).await?;
+        let own = response.greeting;
+        let members = response.list.members;
         let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
 
         let others =
@@ -94,7 +96,7 @@ impl Prober {
     async fn probe_member(&self, member: &ListedMember) -> ProbedBoard {
         let row = MemberRow::decode(&member.row).unwrap_or_default();
         let state = match self.client.probe(&parse_urls(&row.peer_urls), TIMEOUT).await {
-            Ok((greeting, _)) if greeting.from == member.id => Ok(greeting),
+            Ok(response) if response.greeting.from == member.id => Ok(response.greeting),
             Ok(_) => Err(ProbeError::WrongBoard),
             Err(error) => Err(ProbeError::Exchange(error)),
         };

@@ -72,8 +72,12 @@ table! {
     CODE_PREFIX = "~code.";
     /// The tokens that were revoked.
     REVOKED_ROW = "~revoked";
-    /// The certificate authority for HTTPS. With a dot and a member's ID, that member's agreement.
+    /// The certificate authority for HTTPS.
     CA_ROW = "~ca";
+    /// The SD card of the member whose ID follows was stolen, and the CA is not replaced yet.
+    STOLEN_PREFIX = "~stolen.";
+    /// A secret that unlisted members must prove after a theft. A random name follows.
+    GUEST_SECRET_PREFIX = "~guest.";
     /// Asks the member whose ID follows to renew its key. The value is empty, or tells why that
     /// member has not done so.
     RENEWAL_PREFIX = "~renew.";

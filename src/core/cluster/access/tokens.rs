@@ -115,6 +115,10 @@ impl Access {
         // Besides creating the CA, this makes the board listen for peers with TLS, and turns on
         // autopilot (the automatic choice of voters).
         self.joining.enable_joining().await?;
+
+        // A token must not trust a CA that another board has just reported stolen.
+        self.engine.read_barrier().await?;
+        self.certificates.wait_for_https_ca().await;
         Ok(self.certificates.https_ca_fingerprint()?)
     }
 

@@ -96,9 +96,13 @@ impl Certificates {
         Ok(())
     }
 
-    /// Checks whether `proof` was made with this cluster's CA key (`CaBackup::proof`). Returns
-    /// `None` if this member does not have the key.
+    /// Checks whether `proof` was made with the key of this cluster's newest CA
+    /// (`CaBackup::proof`). Returns `None` if this member does not have the key.
     pub(crate) fn verify_ca_proof(&self, proof: &[u8]) -> Option<bool> {
+        if self.awaits_https_ca() {
+            return None;
+        }
+
         let cluster = self.engine.identity().cluster;
         self.board_tls.borrow().as_ref().and_then(|tls| tls.verify_ca_proof(cluster, proof))
     }

@@ -1,39 +1,40 @@
-//! Replaces the certificate authority (CA) that HTTPS clients trust, after a voter's SD card was
-//! stolen. The card holds the old CA's key, with which the thief could impersonate a board.
+//! Makes the CA key on a stolen SD card worthless. With that key, a thief could pose as a board to
+//! HTTPS clients, and as an unlisted member (a *guest*) to other members.
 //!
-//! Members coordinate through *rows*, which are hidden keys in the store. The leader waits until
-//! all members have agreed, because a version that cannot install the new CA would keep serving a
-//! certificate from the old CA.
+//! Clients get a new certificate authority (CA). Members keep theirs, but a guest must then also
+//! prove that it knows the *guest secrets* (`solder_peer::PeerTable::guest_secrets`).
 //!
 //! ```text
-//!   an operator runs `member remove --stolen`  --> row ~ca: wanted
-//!   each member that supports this agrees      --> row ~ca.MEMBER: agreed
-//!   all have agreed: the leader creates the CA --> row ~ca: the certificate
-//!   each member installs the CA and gets a new HTTPS certificate
+//!   an operator runs `member remove --stolen`  --> row ~stolen.MEMBER, and a guest secret
+//!   the member is removed
+//!   the leader creates the CA                  --> row ~ca, and another guest secret
+//!   each member installs the CA, and gets a new HTTPS certificate
 //!   voters also fetch the CA key (`ca_key`)
 //! ```
 //!
-//! The rows are stored with the access tokens, so all members see changes immediately.
+//! - The theft is recorded first, so every board that has applied the removal knows of it.
+//! - The CA and the second secret follow the removal. A stolen board that is still running receives
+//!   every entry until then, and may even be the leader.
+//! - No step waits for an offline member. That member finds the rows when it catches up.
+//!
+//! The *rows* are hidden keys in the store: see `https_ca_rows`.
 
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::secret::random_secret;
-use solder_base::types::reserved::{ACCESS_PREFIX, CA_ROW};
-use solder_base::types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex};
+use solder_base::signal::within;
+use solder_base::types::{Bytes, Error, LeaseId, NodeId, ReservePurpose, TxnOp, TxnRequest};
 use solder_peer::{KeyFile, TlsIdentity};
 
-use super::https_ca_rows::{HttpsCa, HttpsCaRow};
+use super::https_ca_rows::{put_ca, put_new_guest_secret, stolen_key};
 use super::{CertificateError, Certificates};
-use crate::engine::internal_keys::{delete, put};
+use crate::engine::internal_keys::{delete_key, put};
 
 /// The pause after each step, whether it has succeeded or not.
 const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// What this member has to do next.
 enum CaRotationStep {
-    /// Agree to the request with this id.
-    Agree(String),
     /// Create the new CA and publish its certificate.
     Create,
     /// Install this certificate of a new CA that another member created.
@@ -52,83 +53,73 @@ enum RotationError {
 }
 
 impl Certificates {
-    /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns
-    /// false if the cluster has no CA.
-    pub async fn request_new_https_ca(&self) -> Result<bool, Error> {
+    /// Records that a member's SD card was stolen. The leader creates a new HTTPS CA once that
+    /// member is removed. Returns false if the cluster has no CA.
+    pub async fn report_theft(&self, member: NodeId) -> Result<bool, Error> {
         if !self.has_ca() {
             return Ok(false);
         }
 
-        let row = HttpsCaRow { wanted: hex(random_secret()), ..self.https_ca_row() };
-        self.write_row(&row, Vec::new()).await?;
+        let theft = put(stolen_key(member), Bytes::default(), LeaseId::NONE);
+        self.write_rows(vec![theft, put_new_guest_secret()]).await?;
         Ok(true)
     }
 
-    /// Whether a new HTTPS CA was requested that this board has not installed yet.
-    pub(crate) fn awaits_https_ca(&self) -> bool {
-        let state = self.https_ca.borrow();
-        let installed = self.board_tls.borrow().as_ref().and_then(TlsIdentity::https_ca);
+    /// Waits, with a timeout, until this board has the newest HTTPS CA and serves no certificate
+    /// from an older CA.
+    pub async fn wait_for_https_ca(&self) {
+        let serves_old_ca = || {
+            !self.https_key().is_empty()
+                && *self.served_https_ca.borrow() != self.installed_https_ca()
+        };
+        let replaced =
+            self.https_waiters.wait_until(|| !self.awaits_https_ca() && !serves_old_ca());
+        within(self.engine.timing().calls().quorum, replaced).await;
+    }
+
+    /// Whether a removed member's SD card may hold the key of this board's HTTPS CA.
+    pub(super) fn awaits_https_ca(&self) -> bool {
+        let published = &self.https_ca.borrow().certificate;
         let is_outdated =
-            !state.certificate.is_empty() && installed.as_ref() != Some(&state.certificate);
-        !state.row.wanted.is_empty() || is_outdated
+            !published.is_empty() && self.installed_https_ca().as_ref() != Some(published);
+        is_outdated || !self.removed_as_stolen().is_empty()
     }
 
-    /// The current `~ca` row, labelled with this cluster's id.
-    fn https_ca_row(&self) -> HttpsCaRow {
-        let row = self.https_ca.borrow().row.clone();
-        HttpsCaRow { cluster: self.engine.identity().cluster.to_string(), ..row }
+    /// Returns `None` if this board uses the members' CA for HTTPS.
+    pub(super) fn installed_https_ca(&self) -> Option<Bytes> {
+        self.board_tls.borrow().as_ref().and_then(TlsIdentity::https_ca)
     }
 
-    /// Runs `ops` and stores the `~ca` row in one transaction.
-    async fn write_row(&self, row: &HttpsCaRow, mut ops: Vec<TxnOp>) -> Result<(), Error> {
-        let value = serde_json::to_vec(row).expect("a row of strings serializes");
-        ops.push(put(format!("{ACCESS_PREFIX}{CA_ROW}"), value.into(), LeaseId::NONE));
-        self.engine.internal_keys().write(ops).await
+    /// The members that need a new CA: they were stolen, and this board has applied their removal.
+    fn removed_as_stolen(&self) -> Vec<NodeId> {
+        let mut stolen = self.https_ca.borrow().stolen.clone();
+        stolen.retain(|&id| self.engine.member_table().row(id).is_none());
+        stolen
     }
 
     /// Returns this member's next step, or `None` if it has nothing to do.
     fn next_rotation_step(&self) -> Option<CaRotationStep> {
-        let state = self.https_ca.borrow();
-        let board_tls = self.board_tls.borrow();
-        let tls = board_tls.as_ref().filter(|tls| tls.has_certificate())?;
-
-        // `wanted` holds the random ID of the open request. An agreement repeats that ID, so that
-        // it does not count for a later request.
-        let is_requested = !state.row.wanted.is_empty();
-        if is_requested {
-            return self.step_for_request(&state, tls);
-        }
-
-        let is_published = !state.certificate.is_empty();
-        if is_published {
-            let is_installed = tls.https_ca().as_ref() == Some(&state.certificate);
-            if is_installed || !self.may_replace(KeyFile::HttpsCaCertificate) {
-                return None;
-            }
-            return Some(CaRotationStep::Install(state.certificate.clone()));
-        }
-
-        // The store names no HTTPS CA. If the leader has one on its disk, it came from a backup,
-        // and the other members need it too.
-        if !self.engine.view().is_leader() {
-            return None;
-        }
-        tls.https_ca().map(CaRotationStep::Publish)
-    }
-
-    /// While a request is open, each member agrees to it. Then the leader creates the CA.
-    fn step_for_request(&self, state: &HttpsCa, tls: &TlsIdentity) -> Option<CaRotationStep> {
-        if !state.has_agreed(self.engine.id()) {
-            return Some(CaRotationStep::Agree(state.row.wanted.clone()));
-        }
-
-        let can_create = self.engine.view().is_leader() && tls.ca_fingerprint().is_some();
-        if !can_create {
+        if !self.has_certificate() {
             return None;
         }
 
-        let all_agreed = self.engine.membership().members().all(|id| state.has_agreed(id));
-        if all_agreed { Some(CaRotationStep::Create) } else { None }
+        let is_leader = self.engine.view().is_leader();
+        if !self.removed_as_stolen().is_empty() {
+            return is_leader.then_some(CaRotationStep::Create);
+        }
+
+        let published = &self.https_ca.borrow().certificate;
+        if self.awaits_https_ca() {
+            let may_install = self.may_replace(KeyFile::HttpsCaCertificate);
+            return may_install.then(|| CaRotationStep::Install(published.clone()));
+        }
+
+        // A restore and a recovery keep the CA on this board's disk, but not the rows.
+        let has_rows = !published.is_empty() && self.engine.member_table().has_guest_secrets();
+        if has_rows || !is_leader || !self.engine.member_table().uses_board_keys() {
+            return None;
+        }
+        self.installed_https_ca().map(CaRotationStep::Publish)
     }
 
     /// Background task that performs this member's steps in replacing the CA.
@@ -144,32 +135,49 @@ impl Certificates {
 
     async fn run_rotation_step(&self, step: CaRotationStep) -> Result<(), RotationError> {
         match step {
-            CaRotationStep::Agree(request_id) => {
-                let key = format!("{ACCESS_PREFIX}{CA_ROW}.{}", self.engine.id());
-                let row = put(key, request_id.into_bytes().into(), LeaseId::NONE);
-                self.engine.internal_keys().write(vec![row]).await?;
-            }
-            CaRotationStep::Create => {
-                let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;
-                log::info!(
-                    "created a new HTTPS CA. Clients that trust only the old CA need a new access \
-                     token"
-                );
-                self.publish_https_ca(&ca).await?;
-            }
+            CaRotationStep::Create => self.create_https_ca().await?,
             CaRotationStep::Install(ca) => {
                 self.with_board_tls(move |tls| tls.install_https_ca(&ca)).await?;
                 log::info!("this board now serves HTTPS with a certificate from the new CA");
             }
-            CaRotationStep::Publish(ca) => self.publish_https_ca(&ca).await?,
+            CaRotationStep::Publish(ca) => self.publish_https_ca(&ca, &[]).await?,
         }
         Ok(())
     }
 
-    /// Stores the CA certificate, closes the request and deletes the members' agreements.
-    async fn publish_https_ca(&self, ca: &[u8]) -> Result<(), Error> {
-        let agreements = KeyRange::prefix(format!("{ACCESS_PREFIX}{CA_ROW}.").as_bytes());
-        let row = HttpsCaRow { wanted: String::new(), certificate: hex(ca), ..self.https_ca_row() };
-        self.write_row(&row, vec![delete(agreements)]).await
+    async fn create_https_ca(&self) -> Result<(), RotationError> {
+        // The previous leader may have published a CA that this board has not applied yet.
+        self.engine.read_barrier().await?;
+
+        // A member that is removed after this moment may get the new key, so it needs another CA.
+        let stolen = self.removed_as_stolen();
+        if stolen.is_empty() {
+            return Ok(());
+        }
+
+        let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;
+        log::info!(
+            "created a new HTTPS CA. Clients that trust only the old CA need a new access token"
+        );
+        Ok(self.publish_https_ca(&ca, &stolen).await?)
+    }
+
+    /// Stores the certificate of a CA whose key the `stolen` members do not have.
+    async fn publish_https_ca(&self, ca: &[u8], stolen: &[NodeId]) -> Result<(), Error> {
+        let mut ops = vec![put_ca(self.engine.identity().cluster, ca), put_new_guest_secret()];
+        ops.extend(stolen.iter().map(|&id| delete_key(&stolen_key(id))));
+        self.write_rows(ops).await
+    }
+
+    /// A full store must not keep a stolen card valid, so this falls back to a reserve.
+    async fn write_rows(&self, ops: Vec<TxnOp>) -> Result<(), Error> {
+        match self.engine.internal_keys().write(ops.clone()).await {
+            Err(Error::NoSpace) => {}
+            result => return result,
+        }
+
+        let txn = TxnRequest { compare: Vec::new(), success: ops, failure: Vec::new() };
+        self.engine.propose_from_reserve(txn, ReservePurpose::SafeCommand, None).await?;
+        Ok(())
     }
 }

@@ -1,32 +1,33 @@
-//! Decodes the *rows*, hidden keys in the store, with which members agree to replace the
-//! certificate authority (CA) for HTTPS. `https_ca` writes them and acts on them.
+//! Encodes and decodes the *rows*, hidden keys in the store, that record a theft and the new
+//! certificate authority (CA) for HTTPS. `https_ca` acts on them.
 //!
 //! ```text
-//!   ~ca           {"cluster":"8e9e..","wanted":"4f1c..","certificate":""}   a request is open
-//!   ~ca.MEMBER    4f1c..                                                    MEMBER agrees to it
+//!   ~stolen.MEMBER   (empty)                                       MEMBER's SD card was stolen
+//!   ~ca              {"cluster":"8e9e..","certificate":"3082.."}   the current CA
+//!   ~guest.RANDOM    4f1c..                                        a guest secret
 //! ```
 //!
-//! The rows are stored among the access tokens, so they arrive as `TokenRow`s.
+//! The rows are stored among the access tokens, so they arrive as `TokenRow`s. The member table
+//! reads the guest secrets.
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::reserved::CA_ROW;
-use solder_base::types::{Bytes, NodeId};
+use solder_base::secret::random_secret;
+use solder_base::types::reserved::{ACCESS_PREFIX, CA_ROW, GUEST_SECRET_PREFIX, STOLEN_PREFIX};
+use solder_base::types::{Bytes, ClusterId, LeaseId, NodeId, TxnOp, hex};
 
-use crate::engine::internal_keys::decode_hex;
+use crate::engine::internal_keys::{decode_hex, put};
 use crate::threads::token_feed::TokenRow;
 
 /// The row `~ca`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct HttpsCaRow {
-    pub(super) cluster: String,
-    /// A random number that identifies a pending request for a new CA. Empty if there is no
-    /// request.
+#[derive(Default, Serialize, Deserialize)]
+struct HttpsCaRow {
+    cluster: String,
+    /// Version 0.6 and older store a request for a new CA here, instead of in `~stolen.MEMBER`.
+    #[serde(default, skip_serializing)]
+    wanted: String,
+    /// Hex-encoded DER.
     #[serde(default)]
-    pub(super) wanted: String,
-    /// The current CA certificate as hex-encoded DER. Empty if the members' CA also signs the HTTPS
-    /// certificates.
-    #[serde(default)]
-    pub(super) certificate: String,
+    certificate: String,
 }
 
 impl HttpsCaRow {
@@ -38,28 +39,13 @@ impl HttpsCaRow {
     }
 }
 
-/// A row `~ca.MEMBER`, with which a member agrees to a request.
-#[derive(Clone, Debug)]
-struct Agreement {
-    member: String,
-    /// The value of `HttpsCaRow::wanted` that the member has seen.
-    request_id: Bytes,
-}
-
-impl Agreement {
-    fn from_row(row: &TokenRow) -> Option<Agreement> {
-        let member = row.name.strip_prefix(CA_ROW)?.strip_prefix('.')?;
-        Some(Agreement { member: member.to_owned(), request_id: row.value.clone() })
-    }
-}
-
-/// The decoded state of all `~ca` rows.
+/// The decoded rows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HttpsCa {
-    pub(super) row: HttpsCaRow,
-    /// `row.certificate` as DER.
+    /// The current CA certificate, DER. Empty if the members' CA also signs the HTTPS certificates.
     pub(super) certificate: Bytes,
-    agreements: Vec<Agreement>,
+    /// The members whose SD cards may hold the current CA's key.
+    pub(super) stolen: Vec<NodeId>,
 }
 
 impl HttpsCa {
@@ -67,16 +53,34 @@ impl HttpsCa {
     pub(super) fn read(rows: &[TokenRow], cluster_ids: &[String]) -> HttpsCa {
         let row = HttpsCaRow::find(rows, cluster_ids).unwrap_or_default();
         let certificate = decode_hex(&row.certificate).unwrap_or_default().into();
-        let agreements = rows.iter().filter_map(Agreement::from_row).collect();
-        HttpsCa { row, certificate, agreements }
-    }
 
-    /// Returns whether `member` has agreed to the pending request.
-    pub(super) fn has_agreed(&self, member: NodeId) -> bool {
-        let member = member.to_string();
-        let request_id = self.row.wanted.as_bytes();
-        self.agreements
-            .iter()
-            .any(|agreement| agreement.member == member && agreement.request_id[..] == *request_id)
+        let mut stolen: Vec<NodeId> = rows.iter().filter_map(stolen_member).collect();
+        if !row.wanted.is_empty() {
+            // The request does not name the removed member. No member has this ID.
+            stolen.push(NodeId(0));
+        }
+        HttpsCa { certificate, stolen }
     }
+}
+
+fn stolen_member(row: &TokenRow) -> Option<NodeId> {
+    let id = row.name.strip_prefix(STOLEN_PREFIX)?;
+    u64::from_str_radix(id, 16).ok().map(NodeId)
+}
+
+pub(super) fn stolen_key(member: NodeId) -> String {
+    format!("{ACCESS_PREFIX}{STOLEN_PREFIX}{member}")
+}
+
+pub(super) fn put_ca(cluster: ClusterId, ca: &[u8]) -> TxnOp {
+    let row =
+        HttpsCaRow { cluster: cluster.to_string(), certificate: hex(ca), ..HttpsCaRow::default() };
+    let value = serde_json::to_vec(&row).expect("a row of strings serializes");
+    put(format!("{ACCESS_PREFIX}{CA_ROW}"), value.into(), LeaseId::NONE)
+}
+
+/// Each secret has its own row, so that concurrent writes cannot lose a secret.
+pub(super) fn put_new_guest_secret() -> TxnOp {
+    let key = format!("{ACCESS_PREFIX}{GUEST_SECRET_PREFIX}{}", hex(random_secret()));
+    put(key, hex(random_secret()).into_bytes().into(), LeaseId::NONE)
 }

@@ -1,27 +1,24 @@
 //! Obtains this board's HTTPS certificate from the cluster's certificate authority (CA), and keeps
 //! it current. Voters hold the CA's key and sign their own certificates. Other boards ask a voter.
 //!
-//! A periodic check requests a new certificate in two cases:
-//!
-//! - The certificate is not *current*: it is missing, lacks one of the board's names or addresses,
-//!   is not valid yet, expires soon, or is from a replaced CA.
-//! - The certificate needs an *upgrade*: version 0.1 signed it without an authority key identifier,
-//!   which strict clients such as Python require. It stays in use if the request fails.
+//! A periodic check requests a new certificate if the certificate is not *current*: it is missing,
+//! lacks one of the board's names or addresses, is not valid yet, expires soon, or is from a
+//! replaced CA.
 
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use async_io::Timer;
 use rustls::ServerConfig;
 use solder_base::blocking::unblock;
 use solder_base::order::move_to_front;
+use solder_base::signal::within;
 use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
 use solder_client::rpc::conditions::HTTPS_NO_CERTIFICATE;
-use solder_peer::{HttpsCertRequest, HttpsIdentity, PeerUrl};
+use solder_peer::{HttpsCertRequest, HttpsIdentity, IdentityError, PeerUrl};
 
 use super::{CertificateError, Certificates, https_names};
 use crate::board::addresses::{addresses, default_route_addresses};
@@ -30,9 +27,9 @@ use crate::membership::MembershipHandle;
 /// How often to check the board's names and the certificate's expiry. The check sends no packets.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The minimum interval between attempts to replace a certificate that only strict clients reject.
-/// It still serves other clients, so a failed attempt is not urgent.
-const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
+/// The delay after a voter has signed with another CA. One of the two boards is about to install
+/// the new CA.
+const OTHER_CA_DELAY: Duration = Duration::from_secs(1);
 
 /// The keys and the HTTPS certificate on this board's disk.
 struct StoredKeys {
@@ -64,15 +61,15 @@ impl Certificates {
     ) -> T {
         let clock = Clock(SystemTime::now);
         let mut installed_names: Option<Vec<String>> = None;
-        let mut requested_at = None;
         let mut last_warning = None;
 
         loop {
+            let ca = self.installed_https_ca();
             let names = self.certificate_names();
             let now_s = clock.now().as_secs();
             let is_installed = installed_names.as_ref() == Some(&names);
 
-            let config = match self.refresh_certificate(&names, now_s, &mut requested_at).await {
+            let config = match self.refresh_certificate(&names, now_s).await {
                 Ok(Refreshed::Kept(_)) if is_installed => Ok(None),
                 Ok(Refreshed::Kept(https) | Refreshed::Replaced(https)) => {
                     self.activate_certificate(&https).map(Some)
@@ -80,29 +77,35 @@ impl Certificates {
                 Err(error) => Err(error),
             };
 
+            let delay = match config {
+                Err(CertificateError::Identity(IdentityError::ReceivedHttpsCertificate)) => {
+                    OTHER_CA_DELAY
+                }
+                _ => CHECK_INTERVAL,
+            };
             match config {
                 Ok(config) => {
                     if let Some(config) = config {
                         install(config);
                         installed_names = Some(names);
                     }
+                    self.served_https_ca.replace(ca.clone());
+                    self.https_waiters.wake_all();
                     self.health.clear(HTTPS_NO_CERTIFICATE);
                     last_warning = None;
                 }
                 Err(error) => self.report_missing_certificate(&error, &mut last_warning),
             }
 
-            Timer::after(CHECK_INTERVAL).await;
+            within(delay, self.https_waiters.wait_until(|| self.installed_https_ca() != ca)).await;
         }
     }
 
     /// Replaces the certificate on disk if necessary.
-    /// `requested_at` is the time of the last signing request.
     async fn refresh_certificate(
         &self,
         names: &[String],
         now_s: u64,
-        requested_at: &mut Option<Instant>,
     ) -> Result<Refreshed, CertificateError> {
         if !self.has_ca() {
             return Err(CertificateError::ClusterWithoutCa);
@@ -120,16 +123,13 @@ impl Certificates {
         }
         let StoredKeys { https, is_current } = stored?;
 
-        let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
-        let wants_upgrade = may_upgrade && !https.has_authority_key_id();
-        if is_current && !wants_upgrade {
+        if is_current {
             return Ok(Refreshed::Kept(https));
         }
 
         // A board whose clock is behind must not lose HTTPS while no voter can sign.
-        let is_usable = is_current || https.is_ahead_of_clock(names, now_s);
+        let is_usable = https.is_ahead_of_clock(names, now_s);
 
-        *requested_at = Some(Instant::now());
         let request = https.request(names.to_vec(), now_s);
         match self.sign_certificate(request).await {
             Ok(certificate) => Ok(Refreshed::Replaced(save_certificate(https, certificate).await?)),
@@ -162,7 +162,6 @@ impl Certificates {
         let (chain, key) =
             https.chain_and_key().ok_or(CertificateError::MissingHttpsCertificate)?;
         self.https_key.replace(hex(https.key_hash()));
-        self.https_key_waiters.wake_all();
 
         let policy = self.engine.options().https.policy;
         let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };

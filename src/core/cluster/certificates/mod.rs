@@ -45,6 +45,11 @@ pub enum CertificateError {
     #[error("this board has no CA certificate")]
     NoCaCertificate,
     #[error(
+        "an SD card was stolen, and this board does not have the new CA for HTTPS yet. Check \
+         `solder status`, finish any upgrade of the boards, and try again"
+    )]
+    StolenCa,
+    #[error(
         "its cluster has no CA. If this board does not use a static member list, `solder access \
          new NAME` creates a CA. Otherwise, set --cert-file and --key-file"
     )]
@@ -90,10 +95,12 @@ pub struct Certificates {
     renewals: RefCell<BTreeMap<String, Bytes>>,
     /// The progress of replacing the HTTPS CA.
     https_ca: RefCell<HttpsCa>,
+    /// The value of `installed_https_ca` for which this board last had an HTTPS certificate.
+    served_https_ca: RefCell<Option<Bytes>>,
     /// Woken when `renewals` may have changed.
     renewal_waiters: Waiters,
-    /// Woken when `https_key` may have changed.
-    https_key_waiters: Waiters,
+    /// Woken when `https_key` or the HTTPS CA may have changed.
+    https_waiters: Waiters,
     damage: RefCell<DamageRecord>,
     /// Woken when `damage` has changed.
     damage_waiters: Waiters,
@@ -122,8 +129,9 @@ impl Certificates {
             renewed_tls: Arc::default(),
             renewals: RefCell::default(),
             https_ca: RefCell::default(),
+            served_https_ca: RefCell::default(),
             renewal_waiters: Waiters::default(),
-            https_key_waiters: Waiters::default(),
+            https_waiters: Waiters::default(),
             damage: RefCell::new(damage),
             damage_waiters: Waiters::default(),
         };
@@ -150,6 +158,7 @@ impl Certificates {
 
         let cluster_ids = cluster_ids.map(|id| id.to_string());
         self.https_ca.replace(HttpsCa::read(rows, &cluster_ids));
+        self.https_waiters.wake_all();
 
         self.renewals.replace(key_renewal::read_requests(rows));
         self.renewal_waiters.wake_all();
@@ -186,8 +195,13 @@ impl Certificates {
         fingerprint.map(hex).ok_or(CertificateError::NoCaCertificate)
     }
 
-    /// The hex-encoded fingerprint of the CA that clients trust.
+    /// The hex-encoded fingerprint of the CA that clients trust. Fails while a thief may have that
+    /// CA's key.
     pub(crate) fn https_ca_fingerprint(&self) -> Result<String, CertificateError> {
+        if self.awaits_https_ca() {
+            return Err(CertificateError::StolenCa);
+        }
+
         let fingerprint =
             self.board_tls.borrow().as_ref().and_then(TlsIdentity::https_ca_fingerprint);
         fingerprint.map(hex).ok_or(CertificateError::NoCaCertificate)
@@ -200,7 +214,7 @@ impl Certificates {
 
     /// Waits until `condition` holds. It is checked again whenever `https_key` may have changed.
     pub(crate) async fn wait_on_https_key(&self, condition: impl FnMut() -> bool) {
-        self.https_key_waiters.wait_until(condition).await;
+        self.https_waiters.wait_until(condition).await;
     }
 
     /// Derives a secret from this board's key. Returns `None` if the board has no key.
@@ -245,5 +259,6 @@ impl Certificates {
         // The leader delays a learner's automatic promotion for the CA key only if it can send it.
         self.engine.policies_mut().autopilot.set_can_send_key(tls.has_ca_key());
         self.board_tls.replace(Some(tls));
+        self.https_waiters.wake_all();
     }
 }

@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::rc::Rc;
 
-use solder_base::types::reserved::SETTINGS_ROW;
+use solder_base::types::reserved::{GUEST_SECRET_PREFIX, SETTINGS_ROW};
 use solder_base::types::{
     AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload,
-    USERS_ROW,
+    USERS_ROW, from_hex,
 };
-use solder_peer::{ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
+use solder_peer::{GuestSecret, ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
+
+use crate::threads::token_feed::TokenRow;
 
 /// A member as shown by `member list`.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +46,8 @@ pub(crate) struct MemberTable {
     configured_names: BTreeMap<NodeId, String>,
     /// This member and its name. Until that name is published, the row has none or an earlier one.
     own_name: Option<(NodeId, String)>,
+    /// See `PeerTable::guest_secrets`. They are stored with the access tokens.
+    guest_secrets: Vec<GuestSecret>,
 }
 
 impl MemberTable {
@@ -83,6 +87,19 @@ impl MemberTable {
         self.initial_voters = before.initial_voters;
         self.configured_names = before.configured_names;
         self.own_name = before.own_name;
+        self.guest_secrets = before.guest_secrets;
+    }
+
+    /// Takes the guest secrets from the rows of the access tokens. Returns false if nothing changed.
+    pub(crate) fn set_guest_secrets(&mut self, rows: &[TokenRow]) -> bool {
+        let secrets = rows.iter().filter_map(decode_guest_secret).collect();
+        mem::replace(&mut self.guest_secrets, secrets) != self.guest_secrets
+    }
+
+    /// Returns whether the members have guest secrets, which means that an SD card was stolen. A
+    /// cluster with other certificates may have copied the secrets with a backup, and ignores them.
+    pub(crate) fn has_guest_secrets(&self) -> bool {
+        !self.guest_secrets.is_empty() && self.uses_board_keys()
     }
 
     /// If the entry adds a member, remembers that member's row until the entry is applied.
@@ -116,6 +133,11 @@ impl MemberTable {
             if let Ok(row) = MemberRow::decode(&voter.row) {
                 rows.insert(voter.id, row);
             }
+        }
+
+        // A member that does not list this board yet may send no members.
+        if rows.is_empty() {
+            return false;
         }
 
         // The sender has just responded at `url`, so try that URL first.
@@ -256,6 +278,9 @@ impl MemberTable {
             }
         }
 
+        let guest_secrets =
+            if self.has_guest_secrets() { self.guest_secrets.clone() } else { Vec::new() };
+
         PeerTable {
             members,
             removed,
@@ -263,6 +288,7 @@ impl MemberTable {
             // Guests are members of this cluster that the table does not list yet. Only a leader
             // rejects them, because only its list is sure to be current.
             accepts_guests: leader != Some(me),
+            guest_secrets,
             has_leader: leader.is_some(),
         }
     }
@@ -316,6 +342,13 @@ fn decode_users(row: &Bytes) -> AuthState {
         log::error!("cannot read the users and roles, so all clients are rejected: {error}");
         AuthState { is_enabled: true, ..AuthState::default() }
     })
+}
+
+fn decode_guest_secret(row: &TokenRow) -> Option<GuestSecret> {
+    if !row.name.starts_with(GUEST_SECRET_PREFIX) {
+        return None;
+    }
+    from_hex(str::from_utf8(&row.value).ok()?).map(GuestSecret::new)
 }
 
 /// A voter that a newly admitted board connects to, so that the leader notices the board and sends
@@ -404,6 +437,7 @@ mod tests {
 
         let has_changed = table.set_initial_members(member_list(&[1, 2], &[]), url("found"));
         assert!(!has_changed, "learners do not count");
+        assert!(!table.set_initial_members(member_list(&[], &[]), url("other")));
 
         let peers = table.peer_table(&Membership::default(), me, None);
         assert_eq!(ids(&peers), [1, 2]);

@@ -4,7 +4,7 @@
 use std::rc::{Rc, Weak};
 
 use solder_base::types::reserved::{ACCESS_PREFIX, INVITATION_PREFIX};
-use solder_base::types::{Error, KeyRange};
+use solder_base::types::{Error, KeyRange, hex};
 use solder_peer::{CredentialSource, LocalBoxFuture, StoredCredentials};
 
 use super::Member;
@@ -30,8 +30,9 @@ impl Member {
 }
 
 impl CredentialSource for LocalCredentials {
-    fn is_ca_key_stolen(&self) -> bool {
-        self.certificates.upgrade().is_none_or(|certificates| certificates.awaits_https_ca())
+    fn is_trusted_ca(&self, fingerprint: &[u8]) -> bool {
+        let Some(certificates) = self.certificates.upgrade() else { return false };
+        certificates.https_ca_fingerprint().is_ok_and(|trusted| trusted == hex(fingerprint))
     }
 
     fn read(&self) -> LocalBoxFuture<'_, Result<StoredCredentials, Error>> {

@@ -15,7 +15,7 @@
 //! signs with the CA key from its backup.
 //!
 //! With certificate files, a trusted certificate is enough, as it is for replication. Boards that
-//! do not authenticate their peers never take part. Version 0.3 and older close the connection.
+//! do not authenticate their peers never take part.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -211,19 +211,26 @@ async fn respond(
 
     let identity = load_identity(shared).await.map_err(io::Error::other)?;
     let has_ca_key = verify_signature(stream, identity.as_ref(), CLIENT_LABEL).await?;
-    let is_member = match &identity {
+    let is_authorized = || match &identity {
         Some(own) => {
-            keys.contains(&own.key_hash()) || shared.member_with_key(Some(&keys)).is_some()
+            let is_member =
+                keys.contains(&own.key_hash()) || shared.member_with_key(Some(&keys)).is_some();
+            let ca = own.https_ca_fingerprint();
+            is_member || (has_ca_key && ca.is_some_and(|ca| source.is_trusted_ca(&ca)))
         }
         // A board without peers replicates to nobody, whatever their certificate.
         None => shared.key_dir().is_none() && !shared.peers.borrow().is_empty(),
     };
-    let is_authorized = is_member || (has_ca_key && !source.is_ca_key_stolen());
-    if !is_authorized {
+    if !is_authorized() {
         return Ok(Some(PeerRejection::NotMember));
     }
 
+    // The read waits for entries to be applied, and those may remove the caller.
     let credentials = source.read().await.map_err(io::Error::other)?;
+    if !is_authorized() {
+        return Ok(Some(PeerRejection::NotMember));
+    }
+
     write_greeting(stream, &ours).await?;
     write_signature(stream, identity.as_ref(), SERVER_LABEL).await?;
     write_frame(stream, &Frame::Credentials(Box::new(credentials)), CREDENTIALS_BYTES_MAX).await?;

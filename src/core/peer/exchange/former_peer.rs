@@ -1,8 +1,8 @@
 //! Lets a restored or recovered board look for boards of its old cluster, so that both sides report
 //! a split even if the old cluster does not know the board's address.
 //!
-//! The board requests the member list (see `member_query`), and reads only the greeting. Every
-//! version sends its greeting, even to a caller that it refuses. In the request, `cluster` is the
+//! The board requests the member list (see `member_query`), and reads only the greeting. A
+//! board sends its greeting even to a caller that it refuses. In the request, `cluster` is the
 //! new cluster, and `from` is the board's ID in the old cluster.
 
 use std::io;
@@ -66,7 +66,8 @@ async fn exchange_greetings(
 
 /// Notifies the engine if a request for the member list comes from a member that has left for a new
 /// cluster. A recovered board still has its key. A restored board has a founder's certificate,
-/// which is valid for every ID. A static member has no key, so its incarnation identifies it.
+/// which is valid for every ID, and proves nothing after a theft. A static member has no key, so
+/// its incarnation identifies it.
 pub(super) fn report_departure(shared: &Shared, stream: &PeerStream, theirs: &Greeting) {
     let Some(member) = shared.peer(theirs.from) else { return };
     // If the member is still connected, its backup was restored on another board.
@@ -79,7 +80,7 @@ pub(super) fn report_departure(shared: &Shared, stream: &PeerStream, theirs: &Gr
         && theirs.incarnation == member.incarnation.get();
     if is_static_member || shared.member_with_key(stream.peer_keys()) == Some(member.id) {
         shared.inbox.push(PeerEvent::LeftCluster(member.id));
-    } else if stream.has_certificate_for(member.id) {
+    } else if stream.has_certificate_for(member.id) && !shared.is_ca_key_stolen() {
         shared.inbox.push(PeerEvent::Restored(member.id));
     }
 }

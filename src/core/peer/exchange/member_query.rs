@@ -10,6 +10,9 @@
 //! The client needs no cluster or member ID. With TLS it needs a certificate that the server
 //! trusts, like any connection. The response is the server's local view, which may be stale, or
 //! empty if the server is still joining.
+//!
+//! After a theft, a certificate proves nothing. A client without a member's key then learns only
+//! which IDs were removed, so that a removed board still stops.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +21,7 @@ use std::time::{Duration, SystemTime};
 
 use solder_base::input::Url;
 use solder_base::tls::Clock;
-use solder_base::types::NodeId;
+use solder_base::types::{MemberRow, NodeId};
 
 use super::error::{AttemptError, ExchangeError};
 use super::former_peer;
@@ -27,10 +30,27 @@ use crate::link::{
     write_greeting,
 };
 use crate::protocol::{
-    Frame, Greeting, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose, greeting_check,
-    with_timeout,
+    Frame, Greeting, ListedMember, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose,
+    greeting_check, with_timeout,
 };
-use crate::tls::{Handshaker, PeerStream, PeerTlsError, Tls, handshake, stream, verifier};
+use crate::tls::{
+    Handshaker, PeerStream, PeerTlsError, PresentedKeys, Tls, handshake, stream, verifier,
+};
+
+/// A board's response. The board has a trusted certificate, but need not be the member that it
+/// claims to be.
+pub struct MemberListResponse {
+    pub greeting: Greeting,
+    pub list: MemberList,
+    keys: Option<PresentedKeys>,
+}
+
+impl MemberListResponse {
+    /// Whether the board has presented this key from a member table, or a successor of the key.
+    pub fn is_from_key(&self, key: &[u8]) -> bool {
+        self.keys.as_ref().is_some_and(|keys| keys.contains(key))
+    }
+}
 
 /// A client that requests member lists. It owns a thread if peers use TLS, and is usually
 /// short-lived.
@@ -55,17 +75,16 @@ impl MemberListClient {
         urls: &[Url],
         timeout: Duration,
     ) -> Result<MemberList, ExchangeError> {
-        let (_greeting, members) = self.probe(urls, timeout).await?;
-        Ok(members)
+        Ok(self.probe(urls, timeout).await?.list)
     }
 
-    /// Like `fetch`, but also returns the board's greeting, which has its last log entry and
-    /// whether it has a leader.
+    /// Like `fetch`, but also returns the board's key and its greeting, which has its last log
+    /// entry and whether it has a leader.
     pub async fn probe(
         &self,
         urls: &[Url],
         timeout: Duration,
-    ) -> Result<(Greeting, MemberList), ExchangeError> {
+    ) -> Result<MemberListResponse, ExchangeError> {
         let mut errors = Vec::new();
         for url in &addresses_first(urls) {
             let addresses = self.resolver.resolve(url).await;
@@ -122,7 +141,7 @@ impl MemberListClient {
         url: &Url,
         addresses: io::Result<Vec<SocketAddr>>,
         timeout: Duration,
-    ) -> Result<(Greeting, MemberList), AttemptError> {
+    ) -> Result<MemberListResponse, AttemptError> {
         let failed = |error| AttemptError::io(url, error);
         let addresses = addresses.map_err(failed)?;
         let socket = tcp::connect_tcp(&addresses, timeout).await.map_err(failed)?;
@@ -133,8 +152,9 @@ impl MemberListClient {
         let greeting =
             response.map_err(|refusal| AttemptError::Refused { url: url.clone(), refusal })?;
 
+        let keys = stream.peer_keys().cloned();
         match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(failed)? {
-            Frame::MemberList(members) => Ok((greeting, members)),
+            Frame::MemberList(list) => Ok(MemberListResponse { greeting, list, keys }),
             _ => Err(AttemptError::NotMemberList { url: url.clone() }),
         }
     }
@@ -156,7 +176,7 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
 
     let mut response = ours.encode().to_vec();
     if ours.refusal.is_none() {
-        let frame = Frame::MemberList(shared.member_list());
+        let frame = Frame::MemberList(member_list_for(shared, &stream));
         let bytes_max = theirs.frame_bytes_max.min(MEMBER_LIST_BYTES_MAX);
         if let Err(error) = frame.encode(&mut response, bytes_max) {
             let message = format!("cannot send the member list to another board: {error}");
@@ -166,4 +186,18 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
     }
 
     stream::send_and_close(stream, &response).await;
+}
+
+/// The list includes this board, whose commands call it with its own key.
+fn member_list_for(shared: &Shared, stream: &PeerStream) -> MemberList {
+    let is_caller = |member: &ListedMember| {
+        let row = MemberRow::decode(&member.row).unwrap_or_default();
+        stream.peer_keys().is_some_and(|keys| keys.contains(&row.key))
+    };
+
+    let mut list = shared.member_list();
+    if shared.is_ca_key_stolen() && !list.members.iter().any(is_caller) {
+        list.members.clear();
+    }
+    list
 }

@@ -21,7 +21,7 @@ use solder_base::signal::within;
 use solder_base::types::NodeId;
 
 use super::tcp::connect_tcp;
-use super::{DialError, Greetings, Peer, Shared, read_greeting, write_greeting};
+use super::{DialError, Greetings, Peer, Shared, guest_proof, read_greeting, write_greeting};
 use crate::protocol::{Greeting, PeerRejection, Purpose, Refusal, greeting_check, version};
 use crate::tls::verifier::is_certificate_error;
 use crate::tls::{PeerStream, stream};
@@ -58,7 +58,11 @@ pub(crate) async fn greet(
         ours.min_version = version::MEMBER_MIN;
     }
     write_greeting(stream, &ours).await?;
-    let theirs = read_greeting(stream).await?;
+    let mut theirs = read_greeting(stream).await?;
+    if theirs.refusal == Some(PeerRejection::Unproven) {
+        guest_proof::send(shared, stream).await?;
+        theirs = read_greeting(stream).await?;
+    }
 
     if theirs.from == peer.id && theirs.cluster == ours.cluster {
         peer.record_version(&theirs);

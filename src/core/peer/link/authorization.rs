@@ -86,16 +86,28 @@ impl Shared {
 
     /// Whether the stream presented the key that the member table lists for `id`. If no key is
     /// listed and boards are identified by keys, the certificate must have been issued for `id`.
+    /// After a theft, that is not enough for a listed member.
     pub(super) fn key_matches(&self, id: NodeId, stream: &PeerStream) -> bool {
         match self.listed_member(id) {
             Some(member) if member.has_key() => member.key_matches(stream.peer_keys()),
+            Some(_) if self.is_ca_key_stolen() => false,
             _ => self.key_dir().is_none() || stream.has_certificate_for(id),
         }
     }
 
     /// Whether the stream is authenticated as member `id`, as far as this board can check.
     pub(crate) fn is_authenticated_as(&self, id: NodeId, stream: &PeerStream) -> bool {
-        self.has_certificate(stream) && self.key_matches(id, stream)
+        self.has_certificate(stream) && self.key_matches(id, stream) && !self.needs_guest_proof(id)
+    }
+
+    /// Whether a thief may have the CA key, and so a certificate for any ID.
+    pub(crate) fn is_ca_key_stolen(&self) -> bool {
+        !self.table.guest_secrets.borrow().is_empty()
+    }
+
+    /// Whether a caller with this ID is authenticated only by a `guest_proof`.
+    pub(crate) fn needs_guest_proof(&self, id: NodeId) -> bool {
+        self.is_ca_key_stolen() && self.listed_member(id).is_none()
     }
 
     /// Whether the stream presented a certificate or needs none. If boards are identified by keys,

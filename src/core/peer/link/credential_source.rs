@@ -7,8 +7,8 @@ use crate::protocol::StoredCredentials;
 
 /// Passed to [`crate::Peers::set_credential_source`].
 pub trait CredentialSource {
-    /// Whether the CA key was reported stolen, and this board does not have the new CA yet.
-    fn is_ca_key_stolen(&self) -> bool;
+    /// Whether the CA with this fingerprint is the newest, and its key was not reported stolen.
+    fn is_trusted_ca(&self, fingerprint: &[u8]) -> bool;
 
     /// Reads the local store, which needs no quorum.
     fn read(&self) -> LocalBoxFuture<'_, Result<StoredCredentials, Error>>;

@@ -11,6 +11,7 @@ mod credential_source;
 pub(super) mod dial;
 mod error;
 mod framing;
+pub(super) mod guest_proof;
 mod inbox;
 mod join_handler;
 mod lane;
@@ -33,6 +34,7 @@ pub(super) use self::error::{DialError, error_text};
 pub(super) use self::framing::{
     greet_anonymously, read_frame, read_greeting, write_frame, write_greeting,
 };
+pub use self::guest_proof::GuestSecret;
 pub use self::inbox::PeerEvent;
 pub use self::join_handler::{JoinHandler, LocalBoxFuture};
 pub use self::listener::{ListenError, PeerListener};

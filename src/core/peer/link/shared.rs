@@ -23,7 +23,7 @@ use solder_raft::{HistoryReport, PeerMemory};
 
 use super::inbox::PeerInbox;
 use super::pending::PendingConnections;
-use super::{AcceptMetrics, CredentialSource, JoinHandler, Peer, PeerEvent, Resolver};
+use super::{AcceptMetrics, CredentialSource, GuestSecret, JoinHandler, Peer, PeerEvent, Resolver};
 use crate::protocol::{
     Greeting, JOINERS_MAX, Limits, ListedMember, MemberList, PeerRejection, Purpose, WARN_INTERVAL,
 };
@@ -100,6 +100,7 @@ pub(crate) struct TableState {
     pub(crate) removed: RefCell<BTreeSet<NodeId>>,
     pub(crate) member_list: RefCell<Vec<ListedMember>>,
     pub(crate) accepts_guests: Cell<bool>,
+    pub(crate) guest_secrets: RefCell<Vec<GuestSecret>>,
     pub(crate) has_leader: Cell<bool>,
 }
 

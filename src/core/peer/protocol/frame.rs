@@ -67,6 +67,8 @@ pub enum Frame {
     Credentials(Box<StoredCredentials>),
     /// The sender's history, before its first message and after each change. Needs protocol 2.
     History(HistoryReport),
+    /// The response to the refusal `Unproven`. See `link::guest_proof`.
+    GuestProof(Vec<Bytes>),
 }
 
 /// A request for an HTTPS certificate.

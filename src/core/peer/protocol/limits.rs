@@ -90,6 +90,9 @@ pub(crate) const JOINERS_MAX: usize = 16;
 /// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
 pub(crate) const CA_FRAME_BYTES_MAX: u32 = 1 << 10;
 
+/// The largest proof of a guest. Each theft adds 66 bytes, so it fits about a thousand thefts.
+pub(crate) const GUEST_PROOF_BYTES_MAX: u32 = 64 << 10;
+
 /// The largest frame of credentials. It fits the most users and leases, and 1000 tokens of 10 KB.
 pub(crate) const CREDENTIALS_BYTES_MAX: u32 = 14 << 20;
 

@@ -36,6 +36,8 @@ pub enum PeerRejection {
     /// The called board was restored from a backup of the caller's cluster, and is now a new
     /// cluster.
     Restored,
+    /// The caller is a guest, and has not proven the guest secrets. See `link::guest_proof`.
+    Unproven,
     /// A reason that only newer versions know.
     Unknown(u8),
 }
@@ -57,6 +59,7 @@ impl PeerRejection {
             PeerRejection::NotVoter => 12,
             PeerRejection::NoCaKey => 13,
             PeerRejection::Restored => 14,
+            PeerRejection::Unproven => 15,
             PeerRejection::Unknown(code) => code,
         }
     }
@@ -79,6 +82,7 @@ impl PeerRejection {
             12 => PeerRejection::NotVoter,
             13 => PeerRejection::NoCaKey,
             14 => PeerRejection::Restored,
+            15 => PeerRejection::Unproven,
             code => PeerRejection::Unknown(code),
         };
         Some(reason)
@@ -164,6 +168,11 @@ impl PeerRejection {
                     caller.to
                 )
             }
+            PeerRejection::Unproven => format!(
+                "member {callee_id} does not know member {caller_id}, which may have been admitted \
+                 with a stolen SD card. If `solder member list` on the leader shows both, run \
+                 `solder move-leader` with a member that {callee_id} knows"
+            ),
             PeerRejection::Unknown(code) => {
                 format!(
                     "member {callee_id} rejected the connection with reason code {code}, which \

@@ -45,8 +45,8 @@ pub(crate) enum MemberCommand {
     Remove {
         /// The member's name or ID.
         member: Vec<String>,
-        /// Also revoke all invitations, so that the member cannot join again. Use this if its SD
-        /// card is lost or stolen. If you have already removed the member, give its ID.
+        /// Also revoke all invitations, distrust the CA key, and replace the CA for HTTPS. Use this
+        /// if its SD card is lost or stolen. If you have already removed the member, give its ID.
         #[arg(long)]
         stolen: bool,
     },
@@ -232,37 +232,28 @@ fn removed_id(member: &[String]) -> Option<u64> {
 /// Tells the user what someone could still do with the removed board's SD card.
 fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
-
-    // `is_shut_out`: the server has acted on `stolen`. The response also lists the tokens that
-    // depend on the old CA.
-    match (stolen, response.is_shut_out) {
-        // Version 0.1 does not know `stolen`.
-        (true, false) => errln!(
-            "Warning: no invitations were revoked, because this board runs an older version. List \
-             them with `solder invite list`, and revoke each with `solder invite remove ID`"
-        ),
-        (true, true) => {
-            if !invitations.is_empty() {
-                errln!(
-                    "revoked the invitations {invitations}. To create a new invitation, run \
-                     `solder invite`"
-                );
-            }
-            if !response.accesses.is_empty() {
-                errln!(
-                    "a voter's SD card holds the CA key, so the boards will create a new CA for \
-                     HTTPS once they all run a version that supports this. Phones, browsers and \
-                     curl will then need new access tokens: {}. For each token, run\n  solder \
-                     access revoke NAME\n  solder access new NAME",
-                    response.accesses.join(", ")
-                );
-            }
+    if !stolen {
+        if !invitations.is_empty() {
+            errln!(
+                "the removed board can still rejoin with the invitations {invitations}. If its SD \
+                 card is lost or stolen, run\n  solder member remove {id:x} --stolen"
+            );
         }
-        (false, _) if !invitations.is_empty() => errln!(
-            "the removed board can still rejoin with the invitations {invitations}. If its SD \
-             card is lost or stolen, run\n  solder member remove {id:x} --stolen"
-        ),
-        (false, _) => {}
+        return;
+    }
+
+    if !invitations.is_empty() {
+        errln!(
+            "revoked the invitations {invitations}. To create a new invitation, run `solder invite`"
+        );
+    }
+    if !response.accesses.is_empty() {
+        errln!(
+            "a voter's SD card holds the CA key, so the boards switch to a new CA for HTTPS. Phones, \
+             browsers and curl need new access tokens: {}. For each token, run\n  solder access \
+             revoke NAME\n  solder access new NAME",
+            response.accesses.join(", ")
+        );
     }
 }
 

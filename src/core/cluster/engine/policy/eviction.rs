@@ -81,7 +81,8 @@ impl Eviction {
 ///
 /// A member of a larger cluster trusts only its own peers, which reject it when it connects.
 /// The claim gives an attacker nothing new: without TLS, an attacker can already pose as the
-/// leader, and with TLS, the sender needs a certificate from the cluster's CA.
+/// leader, and with TLS, the sender needs a certificate from the cluster's CA. After a theft, it
+/// needs a listed key.
 pub(crate) fn check_incarnation_mismatch(
     view: &View,
     peer: NodeId,

@@ -245,15 +245,15 @@ impl EngineState {
         if let Some(leases) = report.all_leases {
             self.leases.restore(leases);
         }
-        if let Some(rows) = report.tokens {
-            self.update_access_rows(rows);
-        }
         // Each compaction checks the store, and members then compare their checksums.
         if let Some(compaction) = report.compaction {
             self.outbox.next_comparison = Some(compaction);
         }
 
         self.view.storage.progress.applied = report.index;
+        if let Some(rows) = report.tokens {
+            self.update_access_rows(rows);
+        }
 
         // The WAL reports low space only once. These entries may have missed the flush that
         // `set_wal_space` started.
@@ -293,10 +293,16 @@ impl EngineState {
     }
 
     /// Passes on the keys under `/_solder/access/`. Besides the access tokens, they hold
-    /// corrections to the times of role changes.
+    /// corrections to the times of role changes, and the guest secrets.
     pub(crate) fn update_access_rows(&mut self, rows: Vec<TokenRow>) {
         self.view.role_time_corrections =
             rows.iter().filter_map(role_times::parse_correction).collect();
+
+        if self.view.member_table.set_guest_secrets(&rows) {
+            self.peers.table_dirty = true;
+            // After a power cut, the secrets must hold before a leader confirms the WAL's entries.
+            self.outbox.to_store.push(StoreJob::FlushThrough(self.view.applied_index()));
+        }
 
         let cluster_ids = self.view.own_cluster_ids();
         self.outbox.events.push_back(EngineEvent::AccessRows { rows, cluster_ids });

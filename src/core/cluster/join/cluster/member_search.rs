@@ -23,7 +23,7 @@ use solder_base::logging::RateLimit;
 use solder_base::order::move_to_back;
 use solder_base::signal::{join_all, within};
 use solder_base::types::scaled_timeout;
-use solder_peer::{MemberListClient, PeerUrl, Tls};
+use solder_peer::{MemberListClient, MemberListResponse, PeerUrl, Tls};
 
 use super::Joining;
 use crate::board::addresses::{is_advertisable, mdns_source_addresses, urls_for_name};
@@ -168,9 +168,10 @@ impl Joining {
     /// 1. A response from this board itself is ignored.
     /// 2. If a voter now belongs to another cluster, this board connects to the voters to find out
     ///    why.
-    /// 3. If the list says that this board was removed, the board exits.
-    /// 4. A board that knows no members yet adopts the list.
-    /// 5. Otherwise the URL is remembered as an address of the member that responded.
+    /// 3. A response that may come from a thief is ignored.
+    /// 4. If the list says that this board was removed, the board exits.
+    /// 5. A board that knows no members yet adopts the list.
+    /// 6. Otherwise the URL is remembered as an address of the member that responded.
     async fn query_urls(&self, client: &MemberListClient, urls: Vec<PeerUrl>) {
         let me = self.engine.id();
         for url in urls {
@@ -178,27 +179,44 @@ impl Joining {
                 return;
             }
 
-            match client.fetch(slice::from_ref(&url), self.engine.timing().calls().query).await {
-                Ok(list) if list.member == me => {}
+            let timeout = self.engine.timing().calls().query;
+            let response = match client.probe(slice::from_ref(&url), timeout).await {
+                Ok(response) => response,
+                Err(error) => {
+                    log::debug!("searching for members: {error}");
+                    continue;
+                }
+            };
+
+            let is_trusted = self.is_trusted(&response);
+            match response.list {
+                list if list.member == me => {}
                 // An operator may have made a new cluster from that voter's data. A peer connection
                 // detects and reports that, but a learner does not connect to voters by itself.
-                Ok(list) if list.cluster != self.engine.identity().cluster => {
+                list if list.cluster != self.engine.identity().cluster => {
                     if self.engine.view().is_voter(list.member) {
                         self.engine
                             .with_policies(|policies, view| policies.link_tester.test_voters(view));
                     }
                 }
-                Ok(list) if list.removed.contains(&me) => {
+                _ if !is_trusted => log::debug!("searching for members: {url} has an unknown key"),
+                list if list.removed.contains(&me) => {
                     self.engine.with_policies(|policies, view| {
                         policies.eviction.on_removed(view, list.member)
                     });
                     return;
                 }
-                Ok(list) if self.knows_no_members() => self.engine.set_initial_members(list, url),
-                Ok(list) => self.engine.add_url_hint(list.member, url),
-                Err(error) => log::debug!("searching for members: {error}"),
+                list if self.knows_no_members() => self.engine.set_initial_members(list, url),
+                list => self.engine.add_url_hint(list.member, url),
             }
         }
+    }
+
+    /// After a theft, a certificate proves nothing, so the sender needs its key in the member table.
+    fn is_trusted(&self, response: &MemberListResponse) -> bool {
+        let table = self.engine.member_table();
+        let sender = table.latest_row(response.list.member);
+        !table.has_guest_secrets() || sender.is_some_and(|row| response.is_from_key(&row.key))
     }
 
     fn warn_about_outage(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {

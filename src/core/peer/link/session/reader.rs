@@ -99,12 +99,13 @@ impl PeerSession<'_> {
             Frame::Ping { number } => self.connection.queue_pong(number),
             Frame::Pong { number } => self.on_pong(number),
             Frame::Bye(reason) => return Err(SessionEnd::Bye(reason)),
-            // These frames belong on the short-lived connections of `exchange`, never on a lane.
+            // These frames belong to a handshake or to an `exchange`, never to a session.
             Frame::MemberList(_)
             | Frame::Join(_)
             | Frame::CaKey(_)
             | Frame::CaSignature(_)
             | Frame::Credentials(_)
+            | Frame::GuestProof(_)
             | Frame::Certify(_)
             | Frame::CertifyListener(_)
             | Frame::Certificate(_) => return Err(SessionEnd::Malformed(InputError::Misdirected)),

@@ -151,11 +151,13 @@ impl CaBackup {
         Secret::new(text)
     }
 
-    /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway,
-    /// so a member may include invitations in its snapshot. The proof reveals nothing about the key
-    /// and has no other use.
+    /// Returns a proof that the caller holds the key of the newest CA. Such a caller could admit
+    /// boards anyway, so a member may include invitations in its snapshot. The proof reveals
+    /// nothing about the key and has no other use.
     pub fn proof(&self) -> Bytes {
-        let mac = hmac::sign(&proof_key(&self.key), &proof_message(self.cluster));
+        let https_key = self.https.as_ref().and_then(|https| https.key.as_ref());
+        let key = https_key.unwrap_or(&self.key);
+        let mac = hmac::sign(&proof_key(key), &proof_message(self.cluster));
         Bytes::from(mac.as_ref())
     }
 
@@ -225,10 +227,10 @@ impl CaBackup {
 }
 
 impl TlsIdentity {
-    /// Tells whether `CaBackup::proof` made this proof. `None`: this board does not have the CA
-    /// key.
+    /// Tells whether `CaBackup::proof` made this proof. `None`: this board does not have the key
+    /// of the newest CA.
     pub fn verify_ca_proof(&self, cluster: ClusterId, proof: &[u8]) -> Option<bool> {
-        let key = self.ca_key.as_ref()?;
+        let key = self.https_signer()?.key;
         Some(hmac::verify(&proof_key(key), &proof_message(cluster), proof).is_ok())
     }
 }

@@ -11,8 +11,7 @@
 //! - Browsers and curl check names and dates. Solder's own client checks the CA and the name that
 //!   all boards share (`tls::BOARD_NAME`).
 //! - Strict clients, such as Python 3.13, require an authority key identifier (RFC 5280, 4.2.1.1).
-//!   Version 0.1 omits it, and may sign the certificate. So a certificate without it stays in use
-//!   until a better one is available.
+//!   A certificate without it is replaced.
 //! - A board whose clock is not set uses its release date as the current date. It renews the
 //!   certificate once the clock is correct.
 //! - After a voter's SD card was stolen, a separate CA (`HttpsAuthority`) can take over the signing
@@ -141,7 +140,8 @@ impl HttpsIdentity {
         let has_begun = validity.not_before_s <= now_s;
         let needs_renewal = now_s.saturating_add(RENEW_BEFORE_S) > validity.not_after_s;
         let has_names = names.iter().all(|name| certificates::has_name(certificate, name));
-        has_begun && !needs_renewal && has_names && self.is_signed_by_ca(certificate)
+        let has_key_id = authority_key_id(certificate).is_some();
+        has_begun && !needs_renewal && has_names && has_key_id && self.is_signed_by_ca(certificate)
     }
 
     /// Whether the certificate would be current, except that it begins after `now_s`. Most likely
@@ -151,11 +151,6 @@ impl HttpsIdentity {
         let Some(validity) = Validity::parse(certificate) else { return false };
 
         now_s < validity.not_before_s && self.is_current_for(names, validity.not_before_s)
-    }
-
-    /// Whether the certificate has an authority key identifier.
-    pub fn has_authority_key_id(&self) -> bool {
-        self.certificate.as_ref().is_some_and(|certificate| authority_key_id(certificate).is_some())
     }
 
     fn is_signed_by_ca(&self, certificate: &CertificateDer<'_>) -> bool {
@@ -221,7 +216,6 @@ mod tests {
         listener.install_certificate(&certificate).expect("install");
 
         let listener = HttpsIdentity::open(dir.path()).expect("reopen");
-        assert!(listener.has_authority_key_id());
         assert!(listener.is_current_for(&hosts, NOW_S));
         assert!(listener.is_current_for(&hosts[..2], NOW_S + 500 * DAY_S));
         assert!(!listener.is_current_for(&hosts, NOW_S + 600 * DAY_S), "due for renewal");

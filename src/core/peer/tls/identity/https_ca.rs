@@ -5,9 +5,9 @@
 //! data-dir/tls    https-ca.crt, https-ca.key      like ca.crt and ca.key, but only for HTTPS
 //! ```
 //!
-//! Peer connections keep the original CA, because they identify a board by its key and reject
-//! removed boards. Joining boards need no new CA either, because members prove to them that they
-//! know an invitation created after the theft.
+//! Peer connections keep the original CA, because they identify a member by its key, and a guest by
+//! its proof (`link::guest_proof`). Joining boards need no new CA either, because members prove to
+//! them that they know an invitation created after the theft.
 
 use std::sync::Arc;
 

@@ -27,8 +27,8 @@
 //!   removing a member from that table revokes it.
 //! - The certificate proves that a key was admitted, and under which ID. Members with a stale table
 //!   rely on it to authenticate members that they do not know yet. Otherwise a removed board could
-//!   return under an unused ID. A removed voter still can, because the CA key lets it impersonate
-//!   any member that is missing from a table.
+//!   return under an unused ID. A removed voter has the CA key and can certify any ID, so after a
+//!   theft such members need more (see `link::guest_proof`).
 //!
 //! A damaged file is left out when the directory is opened: see `damage`.
 //!
@@ -274,9 +274,9 @@ impl TlsIdentity {
             }
             self.remove_ca_files()?;
         } else if self.https_signer().is_none() {
-            // The key of the separate HTTPS CA is lost, so the members' CA signs for HTTPS again.
-            HttpsAuthority::remove(&self.dir)?;
-            self.https = None;
+            // The key of the separate HTTPS CA is lost. The members' CA must not sign for HTTPS
+            // again, because its key was stolen.
+            self.renew_https_ca()?;
         }
 
         self.found_cluster()

@@ -10,4 +10,5 @@ mod never_contacted;
 mod offline_boards;
 mod renaming;
 mod replace_flag;
+mod stolen_cards;
 mod voters;

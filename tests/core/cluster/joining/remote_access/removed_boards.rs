@@ -118,3 +118,26 @@ fn removing_a_stolen_voter_replaces_the_https_ca() {
     lan.join(2, &invite_url);
     wait::until("the new board uses the new CA", || uses_new_ca(&lan, 2));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn the_https_ca_is_replaced_while_a_board_is_offline() {
+    let mut lan = LanFixture::with_boards(4);
+    let invite_url = lan.start_first_board_and_invite(&["--voters=1"]);
+    lan.join(1, &invite_url);
+    lan.join(2, &invite_url);
+    let old_url = lan.cli(0).ok("access new laptop");
+    lan.kill(1);
+    lan.kill(2);
+
+    lan.cli(0).ok("member remove n3 --stolen");
+    let new_url = lan.cli(0).ok("access new phone");
+
+    assert_ne!(fingerprint(&new_url), fingerprint(&old_url));
+    login(&lan, &url_for_board(&lan, 0, &new_url));
+
+    lan.restart(1);
+    wait::until("the board that was offline has a certificate of the new CA", || {
+        try_login(&lan, &url_for_board(&lan, 1, &new_url)).is_success()
+    });
+}
