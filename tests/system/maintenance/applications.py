@@ -77,7 +77,10 @@ def check(house: House, drained: Board) -> None:
 
 
 def check_template(board: Board, counter: int, published: list[str]) -> None:
-    rendered_counter, *boards = board.run(f"cat {RENDERED_FILE}").split()
+    words = board.run(f"cat {RENDERED_FILE}").split()
+    # A restore creates an empty file with the saved mode.
+    require(bool(words), f"{board.name} has not rendered its file")
+    rendered_counter, *boards = words
     require(rendered_counter == str(counter), f"{board.name} renders the counter {rendered_counter}, not {counter}")
     require(sorted(boards) == published, f"{board.name} renders the instances {boards}, not {published}")
 
