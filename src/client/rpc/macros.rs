@@ -116,6 +116,9 @@ macro_rules! debug_value {
     (password, $value:expr) => {
         &solder_common::secret::Secret::new(&$value)
     };
+    (hashed_password, $value:expr) => {
+        debug_value!(password, $value)
+    };
     (token, $value:expr) => {
         &solder_common::secret::Secret::new(&$value)
     };

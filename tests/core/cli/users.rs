@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use serde_json::json;
 use tempfile::TempDir;
 use test_support::http::{Connection, Request};
 use test_support::{Cli, Server, assert_contains, golden};
@@ -169,6 +170,27 @@ fn write_access_to_the_data_directory_can_reset_the_root_password() {
 }
 
 #[test]
+fn the_root_password_can_be_reset_after_an_empty_change() {
+    let server = start_with_users();
+    server.client().call("/v3/auth/user/changepw", &json!({"name": "root"})).unwrap();
+    server.cli().ok("auth enable");
+    assert_contains(&login(&server, "root:").fails("user list"), WRONG_PASSWORD);
+
+    server.cli().stdin("new\n").env("SOLDER_DATA_DIR", server.data_dir()).ok("user passwd root");
+
+    assert_eq!(login(&server, "root:new").ok("user list"), "alice\nroot\n");
+}
+
+#[test]
+fn reports_that_a_user_without_a_password_did_not_get_one() {
+    let server = start_with_auth();
+    let root = login(&server, "root:r");
+    root.ok("user add sensor --no-password");
+
+    golden::assert_message("error", &root.stdin("new\n").fails("user passwd sensor"));
+}
+
+#[test]
 fn write_access_to_the_data_directory_can_take_the_upgrade_lock() {
     let server = start_with_auth();
     let holders = || login(&server, "root:r").ok("get --prefix --keys-only solder/upgrade/");
@@ -217,6 +239,12 @@ fn rejects_an_empty_password() {
         assert_eq!(output.code, Some(EXIT_BAD_ARGUMENTS), "{output:?}");
         assert_eq!(output.stdout, "");
         golden::assert_message("error", &output.stderr);
+    }
+
+    for input in ["\n", "\r\n", "\0\n"] {
+        let command = "user passwd alice --interactive=false";
+        let error = cli.clone().stdin(input).fails_with(EXIT_BAD_ARGUMENTS, command);
+        golden::assert_message("error", &error);
     }
 
     // Bob was not added, and Alice keeps her password.

@@ -76,9 +76,15 @@ impl PasswordChecker {
         }
     }
 
-    /// Hashes a new password for storage.
-    pub(crate) async fn hash(&self, password: String) -> ApiResult<PasswordHash> {
+    /// Returns the hash to store for a new password. As in etcd, the hash that the client has sent
+    /// counts only if the password is empty.
+    pub(crate) async fn hash(&self, password: String, sent_hash: &str) -> ApiResult<PasswordHash> {
         let cost = self.options.bcrypt_cost;
+        if password.is_empty() {
+            return password::decode_hash(sent_hash, cost)
+                .map_err(|error| ApiError::new(Code::InvalidArgument, error.to_string()));
+        }
+
         let is_urgent = false;
         let hashed = self.run_on_worker(is_urgent, move || password::hash(&password, cost)).await?;
         hashed.map_err(ApiError::unknown)

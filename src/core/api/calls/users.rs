@@ -9,11 +9,12 @@
 //! used to add a board, and every board holds all data.
 
 use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
-use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
+use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType, v3_6};
 use solder_cluster::access::Login;
-use solder_cluster::auth::Credential;
+use solder_cluster::auth::{Credential, password};
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
+use crate::codec::Code;
 
 /// The reason that is logged when enabling authentication revokes all invitations.
 const ENABLED_REASON: &str = "authentication is enabled";
@@ -106,7 +107,7 @@ impl UnaryHandler for rpc::AuthenticateRequest {
     }
 }
 
-impl UnaryHandler for rpc::AuthUserAddRequest {
+impl UnaryHandler for v3_6::AuthUserAddRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         // Check the name first, because hashing the password is slow.
         if self.name.is_empty() {
@@ -117,8 +118,18 @@ impl UnaryHandler for rpc::AuthUserAddRequest {
         }
 
         let is_passwordless = self.options.is_some_and(|options| options.no_password);
-        let password =
-            if is_passwordless { None } else { Some(api.passwords.hash(self.password).await?) };
+        let password = if is_passwordless {
+            None
+        } else if self.password.is_empty() && self.hashed_password.is_empty() {
+            log::warn!(
+                "user {:?} is added with the empty password, so anyone can log in by that name. \
+                 Set a password with `solder user passwd`",
+                self.name
+            );
+            Some(password::empty_password_marker())
+        } else {
+            Some(api.passwords.hash(self.password, &self.hashed_password).await?)
+        };
 
         let change = AuthChange::AddUser { name: self.name, password };
         apply_change::<Self>(api, caller, change).await
@@ -153,15 +164,23 @@ impl UnaryHandler for rpc::AuthUserDeleteRequest {
     }
 }
 
-impl UnaryHandler for rpc::AuthUserChangePasswordRequest {
+impl UnaryHandler for v3_6::AuthUserChangePasswordRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        // Check the name first, because hashing the password is slow.
-        let exists = api.member.auth().users_linearizable().await?.users.contains_key(&self.name);
-        if !exists {
-            return Err(AuthError::UserNotFound.into());
+        // Hashing is slow, so look up the user afterwards. The user may be replaced meanwhile.
+        let password = api.passwords.hash(self.password, &self.hashed_password).await?;
+        let users = api.member.auth().users_linearizable().await?;
+        let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
+
+        // `SetPassword` would give any user a password. etcd ignores the new one without an error.
+        if user.password.is_none() {
+            if self.fail_if_ignored {
+                let message = "the user was added with --no-password, and cannot get a password. \
+                               Delete the user, and add it again with a password";
+                return Err(ApiError::new(Code::FailedPrecondition, message).into());
+            }
+            return Ok(AuthChangeResponse { header: Some(api.header()) });
         }
 
-        let password = api.passwords.hash(self.password).await?;
         let change = AuthChange::SetPassword { name: self.name, password };
         apply_change::<Self>(api, caller, change).await
     }

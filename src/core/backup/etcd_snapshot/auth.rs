@@ -70,8 +70,8 @@ impl AuthBuilder {
             roles.insert(decode_name(role)?);
         }
 
-        let has_password = !options.no_password && !hash.is_empty();
-        let password = has_password.then(|| PasswordHash(String::from_utf8_lossy(hash).into()));
+        let hash = PasswordHash(String::from_utf8_lossy(hash).into());
+        let password = (!options.no_password).then_some(hash);
         self.state.users.insert(decode_name(name)?, User { password, roles, since: 0 });
         Ok(())
     }
@@ -152,6 +152,18 @@ mod tests {
 
         let range = KeyRange::new("a", "b");
         assert_eq!(merged, [Permission { range, reads: true, writes: true }]);
+    }
+
+    /// etcd stores no hash after a password change that has no password.
+    #[test]
+    fn a_user_without_a_hash_can_get_a_password_unless_the_options_forbid_it() {
+        let mut builder = AuthBuilder::default();
+        builder.add_user(b"emptied", b"").expect("a valid user");
+        builder.add_user(b"sensor", b"\x22\x02\x08\x01").expect("a user with `no_password`");
+
+        let users = builder.finish().expect("few users").users;
+        assert_eq!(users["emptied"].password, Some(PasswordHash(String::new())));
+        assert_eq!(users["sensor"].password, None);
     }
 
     #[test]

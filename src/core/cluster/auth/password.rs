@@ -1,13 +1,34 @@
 //! Hashes and verifies users' passwords. Like etcd, Solder uses bcrypt, which makes guessing a
 //! password from its hash slow. Each call takes tens to hundreds of milliseconds, and longer on a
 //! small board.
+//!
+//! The *empty hash* matches no password. A user has it after a change without a usable password,
+//! and can get a password again. A user who was added with `no_password` has no hash at all.
+//!
+//! As in etcd, a user who was added with the empty password logs in with it. That user has a marker
+//! instead of a hash. A bcrypt hash of the empty password matches nothing, because it may be left
+//! from a change that was meant to end the user's logins.
 
-use bcrypt::{BcryptError, non_truncating_hash};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bcrypt::{BcryptError, HashParts, non_truncating_hash};
 use solder_base::types::PasswordHash;
 
 /// The range of bcrypt's cost parameter. Each step doubles the time.
 pub const COST_MIN: u32 = 4;
 pub const COST_MAX: u32 = 31;
+
+/// The highest cost of a hash that a client sends, unless the board's own cost is higher. Anyone
+/// can make a board verify the hash, and other logins wait meanwhile. This is the highest default
+/// of the common bcrypt libraries, and takes seconds on the slowest board. Cost 31 takes weeks.
+const SENT_COST_MAX: u32 = 12;
+
+/// bcrypt ignores the rest of a password.
+const SIGNIFICANT_BYTES: usize = 72;
+
+const EMPTY_HASH: PasswordHash = PasswordHash(String::new());
+
+const EMPTY_PASSWORD_MARKER: &str = "empty password";
 
 /// Why a password cannot be hashed.
 #[derive(Debug, thiserror::Error)]
@@ -18,8 +39,40 @@ pub enum HashError {
     Bcrypt(BcryptError),
 }
 
+/// Why the hash that a client has sent is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum SentHashError {
+    #[error("hashedPassword is not valid base64. Send a bcrypt hash, encoded in base64")]
+    NotBase64,
+    #[error(
+        "hashedPassword has the bcrypt cost {cost}, which would delay all logins. Use a cost of \
+         at most {cost_max}"
+    )]
+    TooCostly { cost: u32, cost_max: u32 },
+}
+
+/// Returns whether bcrypt sees the empty password. It appends a NUL and repeats the result, so any
+/// number of NULs has the same hash.
+pub fn is_empty(password: &str) -> bool {
+    password.bytes().take(SIGNIFICANT_BYTES).all(|byte| byte == 0)
+}
+
+/// Returns what to store for a user who is added with the empty password.
+pub fn empty_password_marker() -> PasswordHash {
+    PasswordHash(EMPTY_PASSWORD_MARKER.to_owned())
+}
+
+/// Returns whether this is a real hash, which has a random salt.
+pub fn is_bcrypt(hash: &PasswordHash) -> bool {
+    hash.0.parse::<HashParts>().is_ok()
+}
+
 /// Hashes a password. Rejects one that is so long that bcrypt would truncate it.
 pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, HashError> {
+    if is_empty(password) {
+        return Ok(EMPTY_HASH);
+    }
+
     match non_truncating_hash(password, cost) {
         Ok(hash) => Ok(PasswordHash(hash)),
         Err(BcryptError::Truncation(_)) => Err(HashError::TooLong),
@@ -27,16 +80,34 @@ pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, HashError> {
     }
 }
 
-/// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long,
-/// so that the timing does not reveal which users exist.
+/// Decodes the `hashedPassword` of a request. As in etcd, anything in base64 is accepted, and only a
+/// bcrypt hash matches a password. Line breaks are ignored, which `echo HASH | base64` adds.
+pub fn decode_hash(encoded: &str, own_cost: u32) -> Result<PasswordHash, SentHashError> {
+    let single_line = encoded.replace(['\n', '\r'], "");
+    let decoded = STANDARD.decode(single_line).map_err(|_| SentHashError::NotBase64)?;
+    let hash = String::from_utf8_lossy(decoded.trim_ascii_end());
+    let Ok(parts) = hash.parse::<HashParts>() else {
+        return Ok(EMPTY_HASH);
+    };
+
+    let cost = parts.get_cost();
+    let cost_max = own_cost.max(SENT_COST_MAX);
+    if cost > cost_max {
+        return Err(SentHashError::TooCostly { cost, cost_max });
+    }
+    Ok(PasswordHash(hash.into_owned()))
+}
+
+/// Verifies a password. `hash` is `None` if the user does not exist. That case and the empty hash
+/// take equally long, so that the timing does not reveal which users exist.
 ///
 /// As in etcd, only the first 72 bytes count. Users imported from etcd can have longer passwords.
 pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: u32) -> bool {
-    match hash {
-        Some(PasswordHash(hash)) => bcrypt::verify(password, hash).unwrap_or(false),
-        None => {
+    match hash.map(|PasswordHash(hash)| bcrypt::verify(password, hash)) {
+        Some(Ok(is_match)) => is_match && !is_empty(password),
+        Some(Err(_)) | None => {
             let _ = bcrypt::hash(password, cost);
-            false
+            password.is_empty() && hash.is_some_and(|hash| hash.0 == EMPTY_PASSWORD_MARKER)
         }
     }
 }
@@ -58,6 +129,22 @@ mod tests {
     fn a_missing_or_invalid_hash_matches_nothing() {
         assert!(!verify("päss", None, COST_MIN));
         assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));
+    }
+
+    /// A member of the previous release would accept the empty password for a real hash of it.
+    #[test]
+    fn hashing_the_empty_password_gives_the_empty_hash() {
+        for password in ["", "\0\0"] {
+            assert_eq!(hash(password, COST_MIN).expect("short enough"), EMPTY_HASH);
+        }
+    }
+
+    #[test]
+    fn a_sent_hash_may_cost_as_much_as_the_boards_own() {
+        let sent = STANDARD.encode("$2a$14$If6bvum7DFjUnE9p2uDeDu0YHzrHM6tf.iqN8.yx.jNN1ILEf7h0i");
+
+        assert!(matches!(decode_hash(&sent, 13), Err(SentHashError::TooCostly { .. })));
+        assert_ne!(decode_hash(&sent, 14).expect("cheap enough"), EMPTY_HASH);
     }
 
     #[test]

@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use solder_base::types::Index;
 
 use super::cluster_identity::ClusterSummary;
+use crate::auth::password;
 
 /// The limit on stored incarnations. It is enough for ten restores of a cluster of 100 boards, in
 /// less than 20 KiB.
@@ -108,7 +109,8 @@ fn is_unrecorded_successor(
     // password hash, which has a random salt.
     let has_same_hash = data.auth.users.iter().any(|(name, user)| {
         let saved = backup.auth.users.get(name);
-        user.password.is_some() && saved.is_some_and(|saved| saved.password == user.password)
+        let has_salt = user.password.as_ref().is_some_and(password::is_bcrypt);
+        has_salt && saved.is_some_and(|saved| saved.password == user.password)
     });
 
     data.identity_row.is_none() && has_same_id && (has_same_ca || has_same_hash)

@@ -10,9 +10,8 @@ use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
-    AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, AuthenticateRequest, Permission,
-    PermissionType, ResponseHeader, UserAddOptions,
+    AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
+    AuthenticateRequest, Permission, PermissionType, ResponseHeader, UserAddOptions, v3_6,
 };
 
 use super::auth_check;
@@ -58,7 +57,7 @@ pub(crate) enum UserCommand {
         #[arg(long, value_name = "PASSWORD")]
         new_user_password: Option<String>,
         /// Create the user without a password. The user logs in with a client certificate whose
-        /// common name is the user's name.
+        /// common name is the user's name, and cannot get a password later.
         #[arg(long, conflicts_with = "new_user_password")]
         no_password: bool,
         #[command(flatten)]
@@ -409,12 +408,15 @@ async fn change_password(
     if if_needed && let Ok(response) = session.client.call(&login).await {
         return print_unchanged("The password is unchanged", response.header, session);
     }
-    let request = AuthUserChangePasswordRequest { name, password };
+    let request = v3_6::AuthUserChangePasswordRequest::default()
+        .name(name)
+        .password(password)
+        .fail_if_ignored(!session.as_etcdctl);
 
     // If the server requires a login and none was given, retry as the board's
     // administrator.
     let is_anonymous = session.client.options().authorization.is_none();
-    let response = match session.client.user_change_password(&request).await {
+    let response = match session.client.call(&request).await {
         Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
             match console::call(&session.client, &request).await {
                 Some(response) => response?,

@@ -5,6 +5,7 @@
 
 mod device_permissions;
 mod matrix;
+mod passwords;
 pub(super) mod setup;
 mod streams;
 mod token_permissions;

@@ -6,6 +6,7 @@ mod errors;
 mod etcd_clients;
 mod limits;
 mod load;
+mod passwords;
 mod requests;
 mod same_as_json;
 mod streams;
