@@ -128,7 +128,14 @@ fn txn_op(op: RequestOp, ops_max: usize) -> ApiResult<TxnOp> {
 
 /// Converts and validates a comparison.
 fn compare(request: rpc::Compare) -> Result<Compare, Error> {
+    let has_unknown_target = matches!(request.target, CompareTarget::Unknown(_));
     let result = match request.result {
+        // etcd finds an unknown target equal to every operand. `Unknown` always holds, and no
+        // version is less than 0.
+        rpc::CompareResult::Equal if has_unknown_target => CompareResult::Unknown,
+        rpc::CompareResult::Greater | rpc::CompareResult::NotEqual if has_unknown_target => {
+            CompareResult::Less
+        }
         rpc::CompareResult::Equal => CompareResult::Equal,
         rpc::CompareResult::Greater => CompareResult::Greater,
         rpc::CompareResult::Less => CompareResult::Less,
@@ -149,7 +156,7 @@ fn compare(request: rpc::Compare) -> Result<Compare, Error> {
 /// target, counts as zero.
 fn compare_value(target: CompareTarget, operand: CompareOperand) -> CompareValue {
     match (target, operand) {
-        (CompareTarget::Version | CompareTarget::Unknown(_), CompareOperand::Version(version)) => {
+        (CompareTarget::Version, CompareOperand::Version(version)) => {
             CompareValue::Version(version)
         }
         (CompareTarget::Version | CompareTarget::Unknown(_), _) => CompareValue::Version(0),
@@ -198,7 +205,6 @@ mod tests {
             (r#""target":"MOD","mod_revision":7"#, CompareValue::Mod(Revision(7))),
             (r#""target":"MOD","version":7"#, CompareValue::Mod(Revision(0))),
             (r#""target":"BOGUS","version":7"#, CompareValue::Version(7)),
-            (r#""target":9,"version":7"#, CompareValue::Version(7)),
             (r#""target":"VALUE""#, CompareValue::Value(Default::default())),
             (r#""target":"LEASE","lease":-1"#, CompareValue::Lease(LeaseId(-1))),
         ];
@@ -206,6 +212,20 @@ mod tests {
         for (text, expected) in cases {
             let body = format!(r#"{{"compare":[{{"key":"YQ==",{text}}}]}}"#);
             assert_eq!(parse_txn(&body, 128).unwrap().compare[0].value, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_target_equals_every_operand() {
+        for result in ["EQUAL", "NOT_EQUAL", "GREATER", "LESS"] {
+            let fields = format!(r#""key":"YQ==","target":9,"version":7,"result":"{result}""#);
+            let txn = parse_txn(&format!(r#"{{"compare":[{{{fields}}}]}}"#), 128).unwrap();
+
+            let compare = &txn.compare[0];
+            assert_eq!(compare.value, CompareValue::Version(0));
+            for version in [0, 7] {
+                assert_eq!(compare.result.accepts(version.cmp(&0)), result == "EQUAL", "{result}");
+            }
         }
     }
 

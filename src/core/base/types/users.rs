@@ -53,7 +53,7 @@ pub struct User {
     pub since: u64,
 }
 
-/// A bcrypt hash string, such as `$2b$10$..`.
+/// A bcrypt hash string, such as `$2b$10$..`. The empty string matches no password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 // The hash must never appear in a log.
 #[debug("PasswordHash")]
@@ -352,6 +352,15 @@ impl AuthState {
             return true;
         }
 
+        // etcd's search for the start key of a reversed range can stop at a permission between the
+        // two ends, depending on the shape of its tree. Deny the range wherever etcd may.
+        let is_between = |granted: &KeyRange| {
+            (&range.range_end..&range.key).contains(&&granted.key) && !granted.contains(&range.key)
+        };
+        if range.is_empty() && self.permissions_of(user).any(|it| is_between(&it.range)) {
+            return false;
+        }
+
         let mut ranges: Vec<&KeyRange> = self
             .permissions_of(user)
             .filter(|permission| if writes { permission.writes } else { permission.reads })
@@ -545,6 +554,10 @@ mod tests {
             ("y", "\0", false, true),
             ("w", "\0", false, false),
             ("b", "a", true, true),
+            ("d", "d", true, false),
+            ("d", "c\0", true, false),
+            ("d", "c", false, false),
+            ("y", "a", false, false),
             ("\0", "\0", false, false),
         ] {
             let range = range(key, end);
