@@ -16,6 +16,7 @@ nightly_jobs=(
     'static       feature-sets fuzz-check rust-docs loadgen'
     'binary       memory full-board proxies prometheus render archive bad-links'
     'clients      clients stress'
+    'differential differential'
     'packages     packages'
     'maintenance  maintenance'
     'versions     versions'
@@ -61,7 +62,7 @@ check_nightly_jobs() {
 
 nightly_dependencies_of() {
     case $1 in
-        amd64-package | memory | bad-links | full-board | proxies | prometheus | render | archive) echo release ;;
+        amd64-package | memory | bad-links | full-board | proxies | prometheus | render | archive | differential) echo release ;;
         clients | stress) echo release client-install ;;
         arm-test-build) echo arm-toolchain ;;
         arm-core | arm-servers) echo arm-test-build ;;
@@ -169,6 +170,12 @@ part_clients() {
 part_stress() {
     step tests/clients/stress/run.sh "$release_binary" --board rpi-zero-w --memory 96
     step tests/clients/stress/run.sh "$(tests/tools/get-etcd)"
+}
+
+part_differential() {
+    local etcd
+    etcd=$(tests/tools/get-etcd)
+    step with_only_loopback tests/system/differential/differential.py "$release_binary" "$etcd" 0 300
 }
 
 part_full_board() { step tests/system/full-board/run.sh "$release_binary"; }
