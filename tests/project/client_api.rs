@@ -102,8 +102,6 @@ const CALLS: &[&str] = pin_responses! { call:
     StatusRequest => StatusResponse,
     TxnRequest => TxnResponse,
     UnlockRequest => UnlockResponse,
-    v3_6::AuthUserAddRequest => AuthChangeResponse,
-    v3_6::AuthUserChangePasswordRequest => AuthChangeResponse,
     v3_6::HashKVRequest => v3_6::HashKVResponse,
     v3_6::StatusRequest => v3_6::StatusResponse,
 };

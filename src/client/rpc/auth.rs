@@ -88,6 +88,8 @@ message! { exhaustive:
         name: String = 1,
         password: String = 2,
         options: Option<UserAddOptions> = 3,
+        /// A bcrypt hash in base64, which is used if `password` is empty.
+        hashed_password: String = 4 "hashedPassword",
     }
 
     /// Returns the roles of a user.
@@ -113,10 +115,16 @@ message! { exhaustive:
         name: String = 1,
     }
 
-    /// Changes the password of a user.
+    /// Changes the password of a user. Without a password or a hash, ends the user's password
+    /// logins.
     pub struct AuthUserChangePasswordRequest {
         name: String = 1,
         password: String = 2,
+        /// A bcrypt hash in base64, which is used if `password` is empty.
+        hashed_password: String = 3 "hashedPassword",
+        /// Return an error if the user was added with `no_password`. By default, the request
+        /// succeeds and changes nothing. Solder extension.
+        fail_if_ignored: bool = 1001,
     }
 
     /// Grants a role to a user.

@@ -1,19 +1,15 @@
-//! Messages with all the fields that they have in etcd 3.6. They are separate types, because a new
-//! field in an existing struct would break the programs that construct it.
+//! Messages with the fields that etcd 3.6 added. They are separate types, because a new field in
+//! an existing struct would break the programs that construct it.
 
 use solder_common::types::Bytes;
 
-use super::{AuthChangeResponse, ResponseHeader, UserAddOptions, Wear};
+use super::{ResponseHeader, Wear};
 
 calls! {
     "/v3/maintenance/status" = Read MAINTENANCE.Status:
         StatusRequest => StatusResponse;
     "/v3/maintenance/hashkv" = Read MAINTENANCE.HashKV:
         HashKVRequest => HashKVResponse;
-    "/v3/auth/user/add" = Write AUTH.UserAdd:
-        AuthUserAddRequest => AuthChangeResponse;
-    "/v3/auth/user/changepw" = Write AUTH.UserChangePassword:
-        AuthUserChangePasswordRequest => AuthChangeResponse;
 }
 
 calls! { streams:
@@ -84,26 +80,5 @@ message! {
         blob: Bytes = 3,
         /// The etcd version whose data model the store has. The snapshot has Solder's own format.
         version: String = 4,
-    }
-
-    /// Adds a user.
-    pub struct AuthUserAddRequest {
-        name: String = 1,
-        password: String = 2,
-        options: Option<UserAddOptions> = 3,
-        /// A bcrypt hash in base64, which is used if `password` is empty.
-        hashed_password: String = 4 "hashedPassword",
-    }
-
-    /// Changes the password of a user. Without a password or a hash, ends the user's password
-    /// logins.
-    pub struct AuthUserChangePasswordRequest {
-        name: String = 1,
-        password: String = 2,
-        /// A bcrypt hash in base64, which is used if `password` is empty.
-        hashed_password: String = 3 "hashedPassword",
-        /// Return an error if the user was added with `no_password`. By default, the request
-        /// succeeds and changes nothing. Solder extension.
-        fail_if_ignored: bool = 1001,
     }
 }

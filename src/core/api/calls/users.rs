@@ -9,7 +9,7 @@
 //! used to add a board, and every board holds all data.
 
 use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
-use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType, v3_6};
+use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
 use solder_cluster::access::Login;
 use solder_cluster::auth::{Credential, password};
 
@@ -107,7 +107,7 @@ impl UnaryHandler for rpc::AuthenticateRequest {
     }
 }
 
-impl UnaryHandler for v3_6::AuthUserAddRequest {
+impl UnaryHandler for rpc::AuthUserAddRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         // Check the name first, because hashing the password is slow.
         if self.name.is_empty() {
@@ -164,7 +164,7 @@ impl UnaryHandler for rpc::AuthUserDeleteRequest {
     }
 }
 
-impl UnaryHandler for v3_6::AuthUserChangePasswordRequest {
+impl UnaryHandler for rpc::AuthUserChangePasswordRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         // Hashing is slow, so look up the user afterwards. The user may be replaced meanwhile.
         let password = api.passwords.hash(self.password, &self.hashed_password).await?;

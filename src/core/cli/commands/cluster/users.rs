@@ -10,8 +10,9 @@ use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
-    AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
-    AuthenticateRequest, Permission, PermissionType, ResponseHeader, UserAddOptions, v3_6,
+    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
+    AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, AuthenticateRequest, Permission,
+    PermissionType, ResponseHeader, UserAddOptions,
 };
 
 use super::auth_check;
@@ -378,7 +379,8 @@ async fn add_user(
     };
 
     let options = Some(UserAddOptions { no_password });
-    let request = AuthUserAddRequest { name: name.clone(), password, options };
+    let request =
+        AuthUserAddRequest { name: name.clone(), password, options, ..Default::default() };
     let result = session.client.user_add(&request).await;
     let line = format!("User {name} created");
     print_result(result, if_needed.then_some(AuthError::UserExists), &line, session)?;
@@ -408,15 +410,17 @@ async fn change_password(
     if if_needed && let Ok(response) = session.client.call(&login).await {
         return print_unchanged("The password is unchanged", response.header, session);
     }
-    let request = v3_6::AuthUserChangePasswordRequest::default()
-        .name(name)
-        .password(password)
-        .fail_if_ignored(!session.as_etcdctl);
+    let request = AuthUserChangePasswordRequest {
+        name,
+        password,
+        fail_if_ignored: !session.as_etcdctl,
+        ..Default::default()
+    };
 
     // If the server requires a login and none was given, retry as the board's
     // administrator.
     let is_anonymous = session.client.options().authorization.is_none();
-    let response = match session.client.call(&request).await {
+    let response = match session.client.user_change_password(&request).await {
         Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
             match console::call(&session.client, &request).await {
                 Some(response) => response?,
