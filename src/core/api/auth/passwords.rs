@@ -152,9 +152,26 @@ fn run_worker(urgent: &Receiver<HashJob>, ordinary: &Receiver<HashJob>) {
 }
 
 impl Api {
+    /// Returns `None` if the server uses simple tokens. It also does so if a thief may have its key.
+    pub(super) fn jwt(&self) -> Option<&Arc<Jwt>> {
+        self.passwords.jwt.as_ref().filter(|jwt| !self.member.auth().is_jwt_key_stolen(jwt))
+    }
+
+    /// Call this when an SD card was stolen. All boards have the same key, so the card may hold it.
+    pub(crate) async fn retire_jwt_key(&self) -> ApiResult {
+        let Some(jwt) = self.jwt() else { return Ok(()) };
+        self.member.auth().report_stolen_jwt_key(jwt).await.map_err(ApiError::from_write)?;
+
+        log::warn!(
+            "a stolen SD card may hold the key of --auth-token, so the boards now issue simple \
+             tokens. To use JSON Web Tokens again, give all boards a new key"
+        );
+        Ok(())
+    }
+
     /// Issues a login token for a user whose password has been verified.
     pub async fn issue_token(&self, login: Login) -> ApiResult<String> {
-        let Some(jwt) = self.passwords.jwt.clone() else {
+        let Some(jwt) = self.jwt().cloned() else {
             let ttl = self.passwords.options.token_ttl;
             return Ok(self.member.auth().issue_login_token(login, ttl));
         };
@@ -168,7 +185,7 @@ impl Api {
     /// Returns the session of the user whose token this is. Fails if the token is invalid or has
     /// expired.
     pub(super) async fn verify_token(&self, token: &str) -> ApiResult<UserSession> {
-        let session = match &self.passwords.jwt {
+        let session = match self.jwt() {
             Some(jwt) => self.verify_jwt(jwt, token)?,
             None => {
                 let login = self.use_simple_token(token).await?;

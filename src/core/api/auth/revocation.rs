@@ -24,7 +24,7 @@ use async_io::Timer;
 use futures_lite::FutureExt as _;
 use futures_lite::future::or;
 use solder_base::signal::within;
-use solder_base::types::ROOT;
+use solder_base::types::{AuthError, ROOT};
 use solder_client::client::ErrorClass;
 
 use super::caller::{Caller, Principal, Stage};
@@ -107,6 +107,9 @@ impl Api {
             // Disabling authentication takes nothing from a client that then needs no credential.
             _ if caller.is_open && !auth.is_enabled() => Ok(()),
             Principal::Trusted => Err(ApiError::login_required()),
+            Principal::User(user) if user.is_from_jwt() && self.jwt().is_none() => {
+                Err(AuthError::InvalidToken.into())
+            }
             Principal::User(user) => user.check_held(&auth.users()),
             Principal::Unauthenticated(error) => Err(error.clone()),
         }

@@ -48,6 +48,10 @@ impl UserSession {
         }
     }
 
+    pub(super) fn is_from_jwt(&self) -> bool {
+        matches!(self.expiry, Expiry::At(_))
+    }
+
     /// How long the login has left, if it ends at a fixed time.
     pub(super) fn time_left(&self) -> Option<Duration> {
         let Expiry::At(uptime) = self.expiry else { return None };

@@ -127,13 +127,15 @@ impl UnaryHandler for rpc::MemberEndRequest {
     }
 }
 
-/// Distrusts the CA key on the member's SD card. Returns false if the cluster has no CA.
+/// Distrusts the signing keys on the member's SD card. Returns false if the cluster has no CA.
 async fn report_theft(api: &Api, id: NodeId) -> ApiResult<bool> {
     match api.member.membership().check_removable(id).await {
         Ok(()) => {}
         Err(Error::MemberNotFound) if api.member.membership().was_removed(id) => {}
         Err(error) => return Err(ApiError::from_write(error)),
     }
+
+    api.retire_jwt_key().await?;
     api.member.certificates().report_theft(id).await.map_err(ApiError::from_write)
 }
 

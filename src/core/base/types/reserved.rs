@@ -76,6 +76,8 @@ table! {
     CA_ROW = "~ca";
     /// The SD card of the member whose ID follows was stolen, and the CA is not replaced yet.
     STOLEN_PREFIX = "~stolen.";
+    /// A stolen SD card may hold the key for JSON Web Tokens whose fingerprint follows.
+    STOLEN_JWT_KEY_PREFIX = "~stolen-jwt.";
     /// A secret that unlisted members must prove after a theft. A random name follows.
     GUEST_SECRET_PREFIX = "~guest.";
     /// Asks the member whose ID follows to renew its key. The value is empty, or tells why that

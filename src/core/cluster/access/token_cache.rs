@@ -20,7 +20,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::reserved::{BOARD_PREFIX, BROWSER_PREFIX, REVOKED_ROW};
+use solder_base::types::reserved::{
+    BOARD_PREFIX, BROWSER_PREFIX, REVOKED_ROW, STOLEN_JWT_KEY_PREFIX,
+};
 use solder_base::types::{Bytes, ClusterId, LeaseId, Membership, NodeId, from_hex, hex};
 
 use crate::auth::{AccessToken, Rights};
@@ -49,6 +51,8 @@ pub(super) struct TokenCache {
     pub(super) has_unsaved_expiries: bool,
     /// The value of `REVOKED_ROW`.
     pub(super) revoked: Option<Bytes>,
+    /// The fingerprints of the keys for JSON Web Tokens that a thief may have.
+    pub(super) stolen_jwt_keys: Vec<String>,
 }
 
 impl TokenCache {
@@ -105,6 +109,9 @@ impl TokenCache {
         }
         self.tokens = tokens;
         self.revoked = rows.iter().find(|row| row.name == REVOKED_ROW).map(|row| row.value.clone());
+
+        let stolen = rows.iter().filter_map(|row| row.name.strip_prefix(STOLEN_JWT_KEY_PREFIX));
+        self.stolen_jwt_keys = stolen.map(str::to_owned).collect();
     }
 
     /// Returns `None` if the row is not a token of one of these clusters.

@@ -4,11 +4,14 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use solder_base::types::{AuthState, Error};
+use solder_base::types::reserved::{ACCESS_PREFIX, STOLEN_JWT_KEY_PREFIX};
+use solder_base::types::{AuthState, Bytes, Error, LeaseId};
 use solder_replica::{PeerRequest, PeerResponse};
 
 use super::Access;
 use super::logins::{Login, generate_token, issuer};
+use crate::auth::Jwt;
+use crate::engine::internal_keys::put;
 
 impl Access {
     /// Users and roles, as this board knows them.
@@ -67,6 +70,17 @@ impl Access {
         let login = Login { user, auth_revision };
         self.logins.borrow_mut().add(token.to_owned(), login.clone(), ttl, Instant::now());
         Some(login)
+    }
+
+    /// Makes all boards stop using this key for JSON Web Tokens, with which a thief could log in as
+    /// any user.
+    pub async fn report_stolen_jwt_key(&self, jwt: &Jwt) -> Result<(), Error> {
+        let key = format!("{ACCESS_PREFIX}{STOLEN_JWT_KEY_PREFIX}{}", jwt.fingerprint());
+        self.certificates.write_rows(vec![put(key, Bytes::default(), LeaseId::NONE)]).await
+    }
+
+    pub fn is_jwt_key_stolen(&self, jwt: &Jwt) -> bool {
+        self.cache.borrow().stolen_jwt_keys.iter().any(|stolen| stolen == jwt.fingerprint())
     }
 
     /// Returns whether a client certificate with this key hash and common name belongs to a member.

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use solder_base::secret::Secret;
+use solder_base::types::hex;
 
 use super::jwt_error::JwtError;
 use super::jwt_method::Method;
@@ -37,6 +39,7 @@ pub struct Jwt {
     method: Method,
     /// The public key, or the shared secret.
     verifying_key: Vec<u8>,
+    fingerprint: String,
 }
 
 #[derive(Deserialize)]
@@ -90,12 +93,18 @@ impl Jwt {
         let method = Method::parse(&keys.method)?;
         let private_key = keys.private.as_ref().map(|key| key.expose().as_slice());
         let verifying_key = method.verifying_key(private_key, keys.public.as_deref())?;
-        let jwt = Jwt { keys: keys.clone(), method, verifying_key };
+        let fingerprint = hex(digest(&SHA256, &verifying_key));
+        let jwt = Jwt { keys: keys.clone(), method, verifying_key, fingerprint };
 
         if keys.private.is_some() {
             jwt.self_test()?;
         }
         Ok(jwt)
+    }
+
+    /// Identifies the key. It is the same on boards that have only the public key.
+    pub fn fingerprint(&self) -> &str {
+        &self.fingerprint
     }
 
     /// Checks that a token signed with the private key is accepted.

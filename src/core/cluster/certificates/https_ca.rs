@@ -29,6 +29,7 @@ use solder_peer::{KeyFile, TlsIdentity};
 use super::https_ca_rows::{put_ca, put_new_guest_secret, stolen_key};
 use super::{CertificateError, Certificates};
 use crate::engine::internal_keys::{delete_key, put};
+use crate::engine::requests::proposals::Authority;
 
 /// The pause after each step, whether it has succeeded or not.
 const STEP_DELAY: Duration = Duration::from_secs(1);
@@ -170,14 +171,16 @@ impl Certificates {
     }
 
     /// A full store must not keep a stolen card valid, so this falls back to a reserve.
-    async fn write_rows(&self, ops: Vec<TxnOp>) -> Result<(), Error> {
+    pub(crate) async fn write_rows(&self, ops: Vec<TxnOp>) -> Result<(), Error> {
         match self.engine.internal_keys().write(ops.clone()).await {
             Err(Error::NoSpace) => {}
             result => return result,
         }
 
         let txn = TxnRequest { compare: Vec::new(), success: ops, failure: Vec::new() };
-        self.engine.propose_from_reserve(txn, ReservePurpose::SafeCommand, None).await?;
+        self.engine
+            .propose_from_reserve(txn, ReservePurpose::SafeCommand, Authority::Board)
+            .await?;
         Ok(())
     }
 }

@@ -12,6 +12,8 @@ use ring::hmac;
 use serde_json::{Value, json};
 use solder_base::tls::pem;
 use test_support::Cluster;
+use test_support::client::b64;
+use test_support::http::Connection;
 
 use super::pki::{Pki, leaf_params};
 use super::requests::Outcome::Status;
@@ -64,6 +66,45 @@ fn reads_sec1_and_ed25519_keys_and_certificates() {
         let (cluster, token) = start_with_jwt(&pki, &options);
         assert!(accepts(&cluster, &token), "{method}");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_key_on_a_stolen_card_signs_no_logins() {
+    let pki = Pki::new();
+    pki.write("secret", SHARED_SECRET);
+    let options = "sign-method=HS256,priv-key=DIR/secret";
+    let (mut cluster, stolen_token) = start_with_jwt(&pki, options);
+    let as_root = |cluster: &Cluster, path: &str, body: Value| {
+        let header = format!("Authorization: Basic {}", b64(b"root:secret"));
+        let mut connection = Connection::open(cluster.address(0)).unwrap();
+        connection.send("POST", path, &[&header], body.to_string().as_bytes()).ok_json()
+    };
+    let log_in = |cluster: &Cluster| {
+        let root = json!({"name": "root", "password": "secret"});
+        cluster.call(0, "/v3/auth/authenticate", &root)["token"].as_str().unwrap().to_owned()
+    };
+
+    let mut watch = Connection::open(cluster.address(0)).unwrap();
+    watch.request("GET", "/kv/a?watch", &[&format!("Authorization: {stolen_token}")], b"");
+    assert_eq!(watch.head().0, 200);
+
+    let learner = json!({"peerURLs": ["http://127.0.0.1:9"], "isLearner": true});
+    let id = as_root(&cluster, "/v3/cluster/member/add", learner)["member"]["ID"].take();
+    as_root(&cluster, "/v3/cluster/member/remove", json!({"ID": id, "stolen": true}));
+
+    assert!(!accepts(&cluster, &stolen_token));
+    // This fails after a timeout unless the watch has ended.
+    watch.read_to_end();
+    assert!(accepts(&cluster, &log_in(&cluster)), "users can still log in");
+
+    // With a new key, the board issues JWTs again.
+    pki.write("secret", "another secret");
+    cluster.stop(0);
+    cluster.start_all();
+    let new_token = log_in(&cluster);
+    assert_eq!(new_token.split('.').count(), 3);
+    assert!(accepts(&cluster, &new_token));
 }
 
 #[test]
