@@ -381,7 +381,7 @@ mod tests {
         let (member, running) = open(options).expect("the member opens").start(None);
 
         let executor = Rc::new(LocalExecutor::new());
-        let test = test(member.clone(), executor.clone());
+        let test = test(Member::clone(&member), executor.clone());
         let run_member = async { panic!("the member stopped: {:?}", running.await) };
         let run_test = async {
             member.ready().await;
