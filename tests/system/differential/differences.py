@@ -14,7 +14,7 @@ from gateway import Json
 CREDENTIAL_ERROR = "(permission denied|invalid auth token|user name is empty)"
 REQUEST_ERROR = (
     "(is provided|is not provided|duplicate key|URLs are invalid|invalid sort option|space exceeded|compacted"
-    "|range is empty|not found)"
+    "|future revision|range is empty|not found)"
 )
 
 # Patterns for the names of the differences that docs/reference/etcd.md lists. None may start with ALLOWS.
@@ -42,6 +42,8 @@ CHANGED_IN_3_6 = [
     rf"other error: /maintenance/(hash|hashkv|snapshot) \d+ etcdserver: {CREDENTIAL_ERROR} / 2 auth: \2",
     # 3.6 checks the sort order.
     "(refuses|other error): /kv/(range|txn) 3 etcdserver: invalid sort option",
+    # For a watch of all keys from a start key, 3.5 checks only the permission for that key.
+    "(refuses|other error): stream /watch .*permission denied .*'open-ended watch'",
     # During NOSPACE, 3.5 skips the checks of permissions, and overlooks the puts of nested transactions.
     f"(refuses|other error): .*({CREDENTIAL_ERROR}|space exceeded) .*'during NOSPACE'",
 ]
@@ -112,6 +114,7 @@ def request_traits(body: Any) -> set[str]:
         "empty key": body.get("key") == "",
         "empty password": body.get("password") == "",
         "empty transaction": body == {"compare": [], "success": [], "failure": []},
+        "open-ended watch": "watch_id" in body and end == b"\0",
         "unknown filter name": bool({"BOGUS", "nodelete"} & set(body.get("filters", []))),
     }
     return {trait for trait in applies if applies[trait]} | request_traits(list(body.values()))

@@ -52,6 +52,8 @@ class Stream:
     channels: list[Channel]
     # The requests that have created a watch, by watch ID.
     watches: dict[str, Json] = field(default_factory=dict)
+    # Solder may end the stream. On a busy machine, the end can arrive after the right has returned.
+    has_lost_right: bool = False
 
 
 class Diverged(Exception):
@@ -245,6 +247,8 @@ class Sequence:
         self.auth.record(path, body)
         if path == "disable" or (path == "user/changepw" and body["name"] == "root"):
             self.root = None
+        for stream in self.streams:
+            stream.has_lost_right = stream.has_lost_right or not self.etcd_still_permits(stream)
         self.check_streams()
 
     # Steps
@@ -397,7 +401,7 @@ class Sequence:
 
         if has_ended:
             # Listed: Solder ends a stream whose user has lost the login or the permission to read.
-            if self.etcd_still_permits(stream):
+            if not stream.has_lost_right and self.etcd_still_permits(stream):
                 self.comparison.compare(self.describe(stream), stream.login, stream.watches, [no_response("ended"), {}])
         elif solder.events == etcd.events:
             self.comparison.steps += 1
