@@ -208,7 +208,7 @@ impl Handler for Api {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let route = self.route(exchange);
         match self.identify_trusted(&route, &exchange.requester()) {
-            Some(caller) => self.serve_caller(route, &caller, exchange).await,
+            Some(caller) => self.serve_caller(&route, &caller, exchange).await,
             None => Box::pin(self.identify_and_serve(route, exchange)).await,
         }
     }
@@ -286,13 +286,14 @@ impl Api {
             return send_unauthorized(&route, exchange, error).await;
         }
 
-        api.serve_caller(route, &caller, exchange).await
+        api.serve_caller(&route, &caller, exchange).await
     }
 
-    /// Serves a client that has been identified.
+    /// Serves a client that has been identified, and ends the response early if the client loses
+    /// its permission.
     async fn serve_caller(
         &self,
-        route: Route,
+        route: &Route,
         caller: &Caller,
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
@@ -300,25 +301,23 @@ impl Api {
         if route.is_unary_call() {
             return self.serve(route, caller, exchange).await;
         }
-        Box::pin(self.serve_while_authorized(route, caller, exchange)).await
-    }
 
-    /// Like [`Api::serve`], but ends the response early if the client loses its permission.
-    async fn serve_while_authorized(
-        &self,
-        route: Route,
-        caller: &Caller,
-        exchange: &mut Exchange<'_>,
-    ) -> Result<(), Closed> {
-        caller.admit_to(&route);
-        let result =
-            self.while_authorized(caller, pin!(self.serve(route.clone(), caller, exchange))).await;
+        caller.admit_to(route);
+        let is_single_key = matches!(route, Route::Key(_)) && exchange.query().is_none();
+        let result = {
+            let serving = pin!(self.serve(route, caller, exchange));
+            if is_single_key {
+                self.check_each_poll(caller, serving).await
+            } else {
+                Box::pin(self.while_authorized(caller, serving)).await
+            }
+        };
 
         match result {
             Ok(result) => result,
             // Close the connection, so that a partial response does not look complete.
             Err(_) if exchange.has_responded() => Err(Closed),
-            Err(error) => Box::pin(send_unauthorized(&route, exchange, &error)).await,
+            Err(error) => Box::pin(send_unauthorized(route, exchange, &error)).await,
         }
     }
 
@@ -326,7 +325,7 @@ impl Api {
     /// reserve memory for the largest handler.
     async fn serve(
         &self,
-        route: Route,
+        route: &Route,
         caller: &Caller,
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
@@ -336,22 +335,20 @@ impl Api {
             }
             Route::Call(endpoint) => self.serve_call(endpoint, caller, exchange).await,
             Route::UnknownCall => send_error(exchange, &ApiError::not_found()).await,
-            Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,
+            Route::Key(key) => Box::pin(rest::keys::handle(self, caller, key, exchange)).await,
             Route::Probe(probe) => {
-                Box::pin(monitoring::health::handle(self, probe, exchange)).await
+                Box::pin(monitoring::health::handle(self, *probe, exchange)).await
             }
             Route::Discovery(path) => {
-                Box::pin(discovery::handle(self, caller, path, exchange)).await
+                Box::pin(discovery::handle(self, caller, path.clone(), exchange)).await
             }
-            Route::Overview(path) => {
-                Box::pin(overview::handle(self, caller, &path, exchange)).await
-            }
+            Route::Overview(path) => Box::pin(overview::handle(self, caller, path, exchange)).await,
             Route::Extension(index, _) => {
-                self.extensions[index].serve(self, caller, exchange).await
+                self.extensions[*index].serve(self, caller, exchange).await
             }
             Route::Metrics => Box::pin(self.serve_metrics(caller, exchange)).await,
             Route::OpenApi => Box::pin(rest::openapi::send(exchange)).await,
-            Route::Redirect(to) => text::redirect(exchange, to).await,
+            Route::Redirect(to) => text::redirect(exchange, to.clone()).await,
             Route::V2Keys => text::v2_not_found(exchange).await,
             Route::NotFound => text::not_found(exchange).await,
         }

@@ -7,7 +7,7 @@
 //! The auth revision is the version of the users and roles. A login records the auth revision at
 //! which the password was correct, so that a later password change invalidates the login.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::thread;
@@ -189,7 +189,8 @@ impl Api {
             Some(jwt) => self.verify_jwt(jwt, token)?,
             None => {
                 let login = self.use_simple_token(token).await?;
-                UserSession::new(login, Expiry::WhenUnused(token.to_owned()))
+                let used_at = Cell::new(Instant::now());
+                UserSession::new(login, Expiry::WhenUnused { token: token.to_owned(), used_at })
             }
         };
 

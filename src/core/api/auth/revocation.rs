@@ -47,17 +47,23 @@ impl Api {
         or(revoked, async { Ok(serving.await) })
     }
 
-    /// Like `while_authorized`, but does not wake the task. That is cheaper, and enough for a short
-    /// request whose writes the store checks.
-    pub(crate) fn check_each_poll<T>(
+    /// Like `while_authorized`, for a request that ends by itself. It is cheaper, because a
+    /// revocation need not wake such a request.
+    pub(crate) async fn check_each_poll<T>(
         &self,
         caller: &Caller,
         mut serving: impl Future<Output = T> + Unpin,
-    ) -> impl Future<Output = ApiResult<T>> {
-        poll_fn(move |context| match self.check_request(caller) {
+    ) -> ApiResult<T> {
+        // A write can wait for its turn, for example if it is large, and must not outlast its token.
+        if caller.access_token().is_some() {
+            return Box::pin(self.while_authorized(caller, serving)).await;
+        }
+
+        let checked = poll_fn(|context| match self.check_request(caller) {
             Ok(()) => serving.poll(context).map(Ok),
             Err(error) => Poll::Ready(Err(error)),
-        })
+        });
+        checked.await
     }
 
     /// Waits until the client loses a right that it has used. This is for a committed request that

@@ -10,7 +10,7 @@ use solder_cluster::member::Authority;
 
 use super::permission::describe_range;
 use super::requirements::{LeaseAccess, Needs, UserRule};
-use super::user_session::{Expiry, UserSession};
+use super::user_session::UserSession;
 use crate::Api;
 use crate::codec::{ApiError, ApiResult};
 
@@ -18,8 +18,9 @@ impl Api {
     /// Authorizes a user's request against the users and roles that this board currently knows, and
     /// enables the request's writes.
     pub(super) async fn authorize_user(&self, user: &UserSession, needs: &Needs) -> ApiResult {
-        if let Expiry::WhenUnused(token) = &user.expiry {
-            self.use_simple_token(token).await?;
+        if let Some(token) = user.token_to_use() {
+            Box::pin(self.use_simple_token(token)).await?;
+            user.record_use();
         }
 
         let name = &user.login.user;

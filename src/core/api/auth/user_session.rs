@@ -4,7 +4,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use solder_base::types::{AuthError, AuthState};
 use solder_cluster::access::Login;
@@ -15,10 +15,13 @@ use super::requirements::{Needs, UserRule};
 use super::user_roles::{check_need, check_rule};
 use crate::codec::ApiResult;
 
+/// A request is authorized several times in a row, which need not count as several uses of its token.
+const USE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A logged-in user, for the duration of one request or stream.
 pub struct UserSession {
     pub login: Login,
-    pub(super) expiry: Expiry,
+    expiry: Expiry,
     /// How often the request holds each need.
     needs: RefCell<BTreeMap<Need, usize>>,
     rules: RefCell<BTreeSet<UserRule>>,
@@ -33,7 +36,7 @@ pub(super) enum Expiry {
     /// A JWT ends at this uptime, and its streams end with it.
     At(Duration),
     /// This simple token ends if it is not used for a while. Its watches continue then, as in etcd.
-    WhenUnused(String),
+    WhenUnused { token: String, used_at: Cell<Instant> },
 }
 
 impl UserSession {
@@ -45,6 +48,19 @@ impl UserSession {
             rules: RefCell::default(),
             // No auth revision is 0.
             checked_at: Cell::new(0),
+        }
+    }
+
+    /// Returns the simple token if it must be looked up again, because it may have expired.
+    pub(super) fn token_to_use(&self) -> Option<&str> {
+        let Expiry::WhenUnused { token, used_at } = &self.expiry else { return None };
+        (used_at.get().elapsed() >= USE_INTERVAL).then_some(token)
+    }
+
+    /// Records that the simple token was still valid.
+    pub(super) fn record_use(&self) {
+        if let Expiry::WhenUnused { used_at, .. } = &self.expiry {
+            used_at.set(Instant::now());
         }
     }
 

@@ -10,8 +10,7 @@ use solder_http::{BodyError, Exchange, WebSocket};
 use super::counters::CallGuard;
 use super::{
     Api, ApiError, ApiResult, Caller, Closed, Code, Effect, Endpoint, HandlerError, HandlerFn,
-    HandlerFuture, HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall,
-    UnaryFn,
+    HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
 };
 #[cfg(feature = "grpc")]
 use crate::codec::GrpcCall;
@@ -276,7 +275,7 @@ impl PendingCall<'_> {
             Ok(()) => {
                 let effect = self.endpoint.effect;
                 let serving = serve(self.api, self.caller, effect, body, &mut responder);
-                let serving = self.while_authorized(serving);
+                let serving = async { self.api.check_each_poll(self.caller, serving).await? };
                 // A queued call (a lock or a campaign) handles its own timeout, because it has to
                 // leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
@@ -297,15 +296,6 @@ impl PendingCall<'_> {
 
         let result = result.map_err(|failure| failure.map(|error| self.api.explain(error)));
         responder.finish(result).await
-    }
-
-    /// Ends a unary handler if its client loses a right.
-    async fn while_authorized(&self, serving: HandlerFuture<'_>) -> HandlerResult {
-        // A write can wait for its turn, for example if it is large, and must not outlast its token.
-        if self.caller.access_token().is_some() {
-            return Box::pin(self.api.while_authorized(self.caller, serving)).await?;
-        }
-        self.api.check_each_poll(self.caller, serving).await?
     }
 
     /// Runs a stream handler. If the handler fails or the call expires, ends the stream with the
