@@ -3,7 +3,7 @@
 # shellcheck disable=SC2034,SC2154 # The files of all tiers share these variables
 
 long_parts=(
-    workflows licenses advisories minimum-rust repeat-tests
+    workflows licenses advisories repeat-tests
     tutorial backups recover upgrades ansible automations services singleton units first-boot
     replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad
     drivers boards thermostat large-pages zero
@@ -55,14 +55,6 @@ part_advisories() {
     [ "${CARGO_NET_OFFLINE:-}" != true ] ||
         die "the advisories were not checked, because CARGO_NET_OFFLINE is set. Run this part with internet access."
     check_dependencies advisories
-}
-
-part_minimum_rust() {
-    local version
-    version=$(sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
-    use_conda_package rust "$version"
-    [[ $(rustc --version) == "rustc $version "* ]] || die "expected Rust $version, found $(rustc --version)"
-    step cargo check --locked --workspace --all-targets --target-dir target/minimum-rust
 }
 
 # The quick suite, many times

@@ -16,7 +16,7 @@ jobs:
     # .ci/run installs Debian 12 packages as root, so it cannot run directly on the Ubuntu runner.
     # The tests create namespaces, loop devices and nested containers, which requires a privileged container.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # --init reaps orphaned test servers. With the host's /dev, new loop devices appear in the container.
       options: --privileged --init --volume /dev:/dev
     steps:
@@ -26,6 +26,9 @@ jobs:
           fetch-depth: 0
       # The checkout belongs to the runner's user, and git refuses to read it as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: .ci/prepare-container
       # GitHub sets CI=true, so a missing prerequisite fails the run.
       - run: .ci/run

@@ -13,13 +13,16 @@ jobs:
     timeout-minutes: 360
     # ci.yml explains the container and the first two steps.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: .ci/prepare-container
       - run: .ci/run long
       - if: failure()

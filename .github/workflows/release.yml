@@ -8,7 +8,7 @@ permissions:
   contents: read
 env:
   # Keep this equal to the version of the image in the other workflows.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 # No job needs a privileged container or a special kernel, so an ordinary hosted runner can publish.
 jobs:
   version:

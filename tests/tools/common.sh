@@ -70,6 +70,13 @@ with_lock() {
     } 9<"$1"
 }
 
+node_version_min=26
+
+# Succeeds if Node.js is installed, and new enough. Debian's is not.
+has_node() {
+    [[ $(node --version 2>/dev/null) =~ ^v([0-9]+) ]] && [ "${BASH_REMATCH[1]}" -ge "$node_version_min" ]
+}
+
 # apt_install PACKAGE...: installs the Debian packages that are missing, without starting their services.
 apt_install() {
     local package missing=()

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::request::push_varint;
 use crate::Result;
+use crate::request::push_varint;
 
 /// The size of both dynamic tables, unless a setting changes it.
 const TABLE_BYTES: usize = 4096;
@@ -200,11 +200,7 @@ impl Decoder {
         let is_huffman = block.first().is_some_and(|byte| byte & 0x80 != 0);
         let length = read_integer(block, 0x7f)?;
         let bytes = block.split_off(..length).ok_or("a header is truncated")?;
-        if is_huffman {
-            self.huffman.decode(bytes)
-        } else {
-            Ok(bytes.to_vec())
-        }
+        if is_huffman { self.huffman.decode(bytes) } else { Ok(bytes.to_vec()) }
     }
 }
 

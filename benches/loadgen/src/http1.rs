@@ -1,8 +1,8 @@
 //! JSON over HTTP/1.1, with one request at a time.
 
+use crate::Result;
 use crate::request::Request;
 use crate::socket::{Outcome, Protocol};
-use crate::Result;
 
 pub struct Http1 {
     host: String,

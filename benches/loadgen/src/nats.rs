@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::Result;
 use crate::request::{Op, Request};
 use crate::socket::{Outcome, Protocol};
-use crate::Result;
 
 const CONNECT: &str = r#"CONNECT {"verbose":false,"headers":true,"no_responders":true}"#;
 

@@ -6,8 +6,8 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use crate::request::Request;
 use crate::Result;
+use crate::request::Request;
 
 /// A client's number, and the error if its request failed.
 pub type Outcome = (usize, Option<String>);

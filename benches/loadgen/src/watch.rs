@@ -7,7 +7,7 @@ use std::time::Instant;
 use base64::prelude::*;
 use mio::Events;
 
-use crate::http1::{write_post, Http1};
+use crate::http1::{Http1, write_post};
 use crate::report::{self, Latencies};
 use crate::request::{Op, Request, Value};
 use crate::socket::{Connection, Protocol, Reactor, Socket};

@@ -214,7 +214,7 @@ mod tests {
 
     #[track_caller]
     fn assert_encoding(message: Message, bytes: &[u8]) {
-        assert_eq!(postcard::to_stdvec(&message).expect("writing to a Vec cannot fail"), bytes);
+        assert_eq!(postcard::to_vec(&message).expect("writing to a Vec cannot fail"), bytes);
         assert_eq!(postcard::from_bytes(bytes), Ok(message));
     }
 
@@ -294,7 +294,7 @@ mod tests {
             commit: Index(0),
         };
         let round_trip = |message: &Message| {
-            let bytes = postcard::to_stdvec(message).expect("writing to a Vec cannot fail");
+            let bytes = postcard::to_vec(message).expect("writing to a Vec cannot fail");
             postcard::from_bytes::<Message>(&bytes)
         };
 

@@ -191,7 +191,7 @@ mod tests {
 
     #[track_caller]
     fn assert_encoding(message: PeerMessage, bytes: &[u8]) {
-        assert_eq!(postcard::to_stdvec(&message).expect("writing to a Vec cannot fail"), bytes);
+        assert_eq!(postcard::to_vec(&message).expect("writing to a Vec cannot fail"), bytes);
 
         let decoded: PeerMessage = postcard::from_bytes(bytes).expect("a valid message");
         assert_eq!(format!("{decoded:?}"), format!("{message:?}"));

@@ -157,8 +157,8 @@ fn decode_members(block: &[u8]) -> Membership {
     let voter_count = usize::from(u16_at(block, 88));
     let learner_count = usize::from(u16_at(block, 90));
 
-    let id_fields = block[IDS_OFFSET..].chunks_exact(size_of::<u64>()).take(IDS_MAX);
-    let mut ids = id_fields.map(|field| NodeId(u64_at(field, 0)));
+    let (id_fields, _) = block[IDS_OFFSET..].as_chunks::<{ size_of::<u64>() }>();
+    let mut ids = id_fields.iter().take(IDS_MAX).map(|field| NodeId(u64_at(field, 0)));
     let voters = ids.by_ref().take(voter_count).collect();
     let learners = ids.take(learner_count).collect();
     Membership { voters, learners, ..Membership::default() }

@@ -13,7 +13,7 @@
 //!                     length
 //! ```
 
-use std::{iter, mem};
+use std::iter;
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Entry, EntryId, HardState};
@@ -44,7 +44,7 @@ impl Record {
         out.extend([0; PREFIX_BYTES]);
 
         let body_start = out.len();
-        *out = postcard::to_io(self, mem::take(out)).expect("writing to a Vec cannot fail");
+        postcard::serialize_with_flavor(self, &mut *out).expect("writing to a Vec cannot fail");
 
         let length = u32::try_from(out.len() - body_start).expect("a record is far below 4 GiB");
         out[prefix_start..body_start].copy_from_slice(&length.to_le_bytes());

@@ -17,7 +17,7 @@ source "$(dirname "$0")/../common.sh"
 pages=("$clients"/../../docs/use/{clients,curl}.md)
 address=192.168.1.21
 go_dir=$cache_home/solder-clients/go-1.24
-node_dir=$cache_home/solder-clients/node-etcd3-1.1.2-eventsource-3.0.7
+node_dir=$cache_home/solder-clients/node-etcd3-1.1.2-eventsource-5.1.9
 micropython_dir=$cache_home/solder-clients/micropython-1.29.0
 
 install_shell() { command -v jq >/dev/null || apt_install jq; }
@@ -51,9 +51,9 @@ install_go() (
 )
 
 install_node() {
-    command -v npm >/dev/null || apt_install nodejs npm
+    has_node || die "the examples for Node.js need version $node_version_min or newer"
     [ ! -f "$node_dir/.ready" ] || return 0
-    npm install --prefix "$node_dir" --loglevel=error --ignore-scripts --no-audit --no-fund etcd3@1.1.2 eventsource@3.0.7 >/dev/null
+    npm install --prefix "$node_dir" --loglevel=error --ignore-scripts --no-audit --no-fund etcd3@1.1.2 eventsource@5.1.9 >/dev/null
     touch "$node_dir/.ready"
 }
 

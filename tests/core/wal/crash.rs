@@ -429,7 +429,7 @@ fn split_into_batches<'a>(records: &'a [Record], options: &Options) -> Vec<&'a [
     let mut batch_start = 0;
     let mut batch_bytes = 0;
     for (position, record) in records.iter().enumerate() {
-        let record_bytes = RECORD_LENGTH_BYTES + postcard::to_stdvec(record).unwrap().len();
+        let record_bytes = RECORD_LENGTH_BYTES + postcard::to_vec(record).unwrap().len();
         if batch_bytes + record_bytes > capacity {
             batches.push(&records[batch_start..position]);
             batch_start = position;

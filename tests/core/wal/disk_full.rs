@@ -131,7 +131,7 @@ fn format_1_segment_continues_without_commit_marks() {
 }
 
 fn downgrade_to_format_1(segment: &mut [u8]) {
-    for header in segment[..SEGMENT_HEADERS_BYTES].chunks_exact_mut(BLOCK) {
+    for header in segment[..SEGMENT_HEADERS_BYTES].as_chunks_mut::<BLOCK>().0 {
         set_format_version(header, 1);
     }
 }

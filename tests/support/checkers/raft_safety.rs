@@ -305,5 +305,5 @@ impl RaftSafetyChecker {
 }
 
 fn payload_crc(entry: &Entry) -> u32 {
-    crc32fast::hash(&postcard::to_stdvec(&entry.payload).unwrap())
+    crc32fast::hash(&postcard::to_vec(&entry.payload).unwrap())
 }

@@ -23,7 +23,7 @@ pub fn format_utc(seconds: u64) -> String {
 pub fn format_local(seconds: u64, format: &str) -> String {
     let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
     match i64::try_from(seconds).map(Timestamp::from_second) {
-        Ok(Ok(time)) => time.to_zoned(zone).strftime(format).to_string(),
+        Ok(Ok(time)) => time.to_zoned_datetime(zone).strftime(format).to_string(),
         _ => format_utc(seconds),
     }
 }

@@ -7,7 +7,9 @@ use serde::de::DeserializeOwned;
 use super::{Bytes, DecodeError};
 
 pub(super) fn encode(version: u8, fields: &impl Serialize) -> Bytes {
-    postcard::to_io(fields, vec![version]).expect("writing to a Vec cannot fail").into()
+    postcard::serialize_with_flavor(fields, vec![version])
+        .expect("writing to a Vec cannot fail")
+        .into()
 }
 
 /// Returns the version and the bytes after it. Fails unless the version is from 1 to `newest`.

@@ -33,6 +33,7 @@
 //! A *level*, or *feature level*, is a protocol version. Each kind of command belongs to a level,
 //! and is only proposed once all members support that level.
 
+use std::convert::Infallible;
 use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
@@ -216,9 +217,9 @@ impl Command {
 
     fn encode_with(&self, auth_revision: Option<u64>) -> Bytes {
         let encoded = if self.level() == Command::LARGE_LEVEL {
-            postcard::to_io(&auth_revision, self.encode_as(MANY_OPS))
+            postcard::serialize_with_flavor(&auth_revision, self.encode_as(MANY_OPS))
         } else if let Some(revision) = auth_revision {
-            postcard::to_io(&revision, self.encode_as(WITH_REVISION))
+            postcard::serialize_with_flavor(&revision, self.encode_as(WITH_REVISION))
         } else {
             Ok(self.encode_as(VERSION))
         };
@@ -228,7 +229,7 @@ impl Command {
     fn encode_as(&self, version: u8) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.expected_bytes());
         bytes.push(version);
-        postcard::to_io(self, bytes).expect("writing to a Vec cannot fail")
+        postcard::serialize_with_flavor(self, bytes).expect("writing to a Vec cannot fail")
     }
 
     /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the
@@ -279,8 +280,8 @@ pub enum DecodeError {
         level = Command::supported_level()
     )]
     Kind(u32),
-    #[error("a command that cannot be read: {0}")]
-    Malformed(postcard::Error),
+    #[error("a command that cannot be read: {0:?}")]
+    Malformed(postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
     #[error("a command with trailing bytes")]
     Trailing,
 }

@@ -34,10 +34,11 @@ pub enum OpenError {
     )]
     InUse { path: PathBuf, pid: Option<u32> },
     #[error(
-        "{path} is damaged ({damage}), and Solder cannot rebuild it. To fix this, {} here. With a \
-         static member list, remove this member and add it again. On a single board, {}",
-        remedy::choose(Card::Unusable, None, Responders::Quorum("another board")),
-        remedy::choose(Card::Unusable, None, Responders::None)
+        "{path} is damaged ({damage}), and Solder cannot rebuild it. To fix this, {rejoin} here. \
+         With a static member list, remove this member and add it again. On a single board, \
+         {restore}",
+        rejoin = remedy::choose(Card::Unusable, None, Responders::Quorum("another board")),
+        restore = remedy::choose(Card::Unusable, None, Responders::None)
     )]
     DamagedIdentity { path: PathBuf, damage: IdentityDamage },
     #[error("{path} is damaged or missing. To repair it, start Solder with `auto-repair = true`")]

@@ -65,7 +65,8 @@ impl IdentityRow {
 
     pub(super) fn encode(&self) -> (NodeId, Bytes) {
         let fields = (self, NamesInBackup::default(), &self.left_out);
-        let bytes = postcard::to_io(&fields, vec![ROW_TAG]).expect("writing to a Vec cannot fail");
+        let bytes = postcard::serialize_with_flavor(&fields, vec![ROW_TAG])
+            .expect("writing to a Vec cannot fail");
         (IDENTITY_ROW, bytes.into())
     }
 

@@ -154,7 +154,7 @@ mod tests {
     fn restored_by_version_0_3(backup: &ClusterSummary) -> TokenLedger {
         let (id, _) = IdentityRow::default().encode();
         let fields = (Some(1_u64), 0_u8, Some(backup.fingerprint()), vec!["phone"]);
-        let row = postcard::to_io(&fields, vec![ROW_TAG]).unwrap();
+        let row = postcard::serialize_with_flavor(&fields, vec![ROW_TAG]).unwrap();
         ClusterSummary::new(ClusterId(9), Index(1), &[(id, row.into())]).left_out
     }
 

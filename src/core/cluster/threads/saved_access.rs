@@ -151,7 +151,7 @@ impl SavedAccess {
 
         // Unchanged rules keep their entry, so that the file is only verified.
         let rules = self.rules.insert(old.filter(|old| old.has_same_content(&new)).unwrap_or(new));
-        let bytes = postcard::to_allocvec(rules).expect("the rules can be encoded");
+        let bytes = postcard::to_vec(rules).expect("the rules can be encoded");
         let body = BASE64_STANDARD.encode(bytes);
         let size_delay = (DELAY_PER_BLOCK * (body.len() / BLOCK_BYTES) as u32).min(SIZE_DELAY_MAX);
         self.file.set(&body);

@@ -28,28 +28,34 @@ macro_rules! number {
 
 number!(
     /// A Raft term: one election. 0 is before the first.
-    Term(u64), "{}"
+    Term(u64),
+    "{}"
 );
 number!(
     /// A position in the Raft log. The first entry has index 1; 0 is before it.
-    Index(u64), "{}"
+    Index(u64),
+    "{}"
 );
 number!(
     /// A member of a cluster. An id is never reused. 0 is no member.
-    NodeId(u64), "{:x}"
+    NodeId(u64),
+    "{:x}"
 );
 number!(
     /// A cluster. Boards of different clusters reject each other's connections.
-    ClusterId(u64), "{:x}"
+    ClusterId(u64),
+    "{:x}"
 );
 number!(
     /// A revision of the store, etcd's `main`: 1 is the empty store, and every change that has an
     /// effect adds one. Signed as in etcd's API, where -1 means "never compacted".
-    Revision(i64), "{}"
+    Revision(i64),
+    "{}"
 );
 number!(
     /// A lease. Signed as in etcd's API; 0 is no lease.
-    LeaseId(i64), "{:x}"
+    LeaseId(i64),
+    "{:x}"
 );
 
 impl Term {

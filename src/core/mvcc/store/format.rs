@@ -51,7 +51,6 @@
 //! Throughout the store, a key's *prefix* is the encoded user key, without the revision.
 
 use crc32fast::Hasher;
-use postcard::ser_flavors::Size;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 use solder_base::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
@@ -280,7 +279,7 @@ pub(super) fn encode_version(version: &Version) -> Vec<u8> {
 
 pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
     postcard::from_bytes(bytes)
-        .map_err(|error| StoreError::corrupt(format!("a version in table keys: {error}")))
+        .map_err(|error| StoreError::corrupt(format!("a version in table keys: {error:?}")))
 }
 
 pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &[u8]) -> Vec<u8> {
@@ -295,7 +294,7 @@ pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<RecordRef<'_>, 
         StoreError::corrupt(format!("wrong checksum in the record of revision {rev}"))
     })?;
     let RecordBody { version, key, value } = postcard::from_bytes(body)
-        .map_err(|error| StoreError::corrupt(format!("the record of revision {rev}: {error}")))?;
+        .map_err(|error| StoreError::corrupt(format!("the record of revision {rev}: {error:?}")))?;
 
     let Version { tombstone, create, version, lease } = version;
     Ok(RecordRef { rev, key: key.0, value: value.0, create, version, lease, tombstone })
@@ -329,7 +328,7 @@ pub(super) fn encode_plain<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StoreError> {
-    postcard::from_bytes(bytes).map_err(|error| StoreError::corrupt(format!("{what}: {error}")))
+    postcard::from_bytes(bytes).map_err(|error| StoreError::corrupt(format!("{what}: {error:?}")))
 }
 
 /// Encodes a row of `meta`, with a checksum.
@@ -344,17 +343,17 @@ pub(super) fn decode_meta<'a, T: DeserializeOwned>(
 ) -> Result<(T, &'a [u8]), StoreError> {
     let body = verify_checksum(name.as_bytes(), bytes)
         .ok_or_else(|| StoreError::corrupt(format!("the row \"{name}\" has a wrong checksum")))?;
-    postcard::take_from_bytes(body).map_err(|error| StoreError::corrupt(format!("{name}: {error}")))
+    postcard::take_from_bytes(body)
+        .map_err(|error| StoreError::corrupt(format!("{name}: {error:?}")))
 }
 
 /// Encodes `value` after `offset` zero bytes. The result has no spare capacity, which a layer would
 /// have to release.
 fn encode<T: Serialize>(value: &T, offset: usize) -> Vec<u8> {
-    let size =
-        postcard::serialize_with_flavor(value, Size::default()).expect("counting cannot fail");
+    let size = postcard::serialized_size(value).expect("counting cannot fail");
     let mut bytes = Vec::with_capacity(offset + size);
     bytes.resize(offset, 0);
-    postcard::to_io(value, bytes).expect("writing to a Vec cannot fail")
+    postcard::serialize_with_flavor(value, bytes).expect("writing to a Vec cannot fail")
 }
 
 /// Encodes `body` after a checksum of `key` and `body`.

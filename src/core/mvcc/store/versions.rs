@@ -346,7 +346,7 @@ fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, StoreError> {
 }
 
 fn push<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    postcard::to_io(value, bytes).expect("writing to a Vec cannot fail");
+    postcard::serialize_with_flavor(value, bytes).expect("writing to a Vec cannot fail");
 }
 
 fn bad_row() -> StoreError {

@@ -20,7 +20,8 @@
 //! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already
 //! detects errors and tampering.
 
-use postcard::ser_flavors::Size;
+use std::convert::Infallible;
+
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_raft::{HistoryReport, PeerMemory};
@@ -119,8 +120,8 @@ pub enum FrameError {
     TooLong { bytes: u32, bytes_max: u32 },
     #[error("a frame with a wrong checksum")]
     Checksum,
-    #[error("a malformed frame: {0}")]
-    Malformed(postcard::Error),
+    #[error("a malformed frame: {0:?}")]
+    Malformed(postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
     /// There are extra bytes after the payload's last field.
     #[error("a frame with trailing bytes")]
     Trailing,
@@ -132,7 +133,7 @@ impl Frame {
         // The header depends on the payload, so it is filled in last.
         let start = out.len();
         out.extend([0; FRAME_HEADER_BYTES]);
-        postcard::to_io(self, &mut *out).expect("writing to a Vec cannot fail");
+        postcard::serialize_with_flavor(self, &mut *out).expect("writing to a Vec cannot fail");
 
         let payload = &out[start + FRAME_HEADER_BYTES..];
         let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
@@ -183,8 +184,7 @@ pub(crate) fn wire_bytes(message: &PeerMessage) -> u64 {
     /// The tag of `Frame::Message`.
     const VARIANT_BYTES: usize = 1;
 
-    let message_bytes = postcard::serialize_with_flavor(message, Size::default())
-        .expect("counting bytes cannot fail");
+    let message_bytes = postcard::serialized_size(message).expect("counting bytes cannot fail");
     (FRAME_HEADER_BYTES + VARIANT_BYTES + message_bytes) as u64
 }
 

@@ -149,7 +149,8 @@ impl Encoder {
             self.block.resize(BLOCK_HEADER_BYTES, 0);
         }
 
-        postcard::to_io(item, &mut self.block).expect("writing to a Vec cannot fail");
+        postcard::serialize_with_flavor(item, &mut self.block)
+            .expect("writing to a Vec cannot fail");
         if self.block.len() >= BLOCK_HEADER_BYTES + BLOCK_BYTES {
             self.close_block();
         }

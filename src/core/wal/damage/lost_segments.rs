@@ -94,7 +94,7 @@ pub(crate) fn find_claim(
     let mut max_sequence = None;
     for offset in (BATCHES_START..end).step_by(READ_BYTES as usize) {
         let chunk = read_slot(disk, slot, offset, READ_BYTES.min(end - offset))?;
-        for block in chunk.chunks_exact(BLOCK as usize) {
+        for block in chunk.as_chunks::<{ BLOCK as usize }>().0 {
             max_sequence = max_sequence.max(claimed_sequence(block, number_min));
         }
     }

@@ -212,7 +212,7 @@ pub(super) async fn run(name: &str, since: Option<&str>, session: &Session) -> C
 }
 
 fn parse_since(text: &str) -> CliResult<UnixTime> {
-    let now = Timestamp::now().to_zoned(TimeZone::try_system().unwrap_or(TimeZone::UTC));
+    let now = Timestamp::now().to_zoned_datetime(TimeZone::try_system().unwrap_or(TimeZone::UTC));
     let start = since::parse(text, &now).map_err(CliError::usage)?;
     Ok(UnixTime(start.as_second().try_into().unwrap_or(0)))
 }

@@ -207,7 +207,7 @@ fn local_time(utc: &str, layout: Layout) -> String {
 
     let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
     let format = if layout == Layout::Terminal { LOCAL_TIME_FORMAT } else { PIPED_TIME_FORMAT };
-    time.to_zoned(zone).strftime(format).to_string()
+    time.to_zoned_datetime(zone).strftime(format).to_string()
 }
 
 /// Translates a stored cause for display.

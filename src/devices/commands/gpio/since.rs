@@ -1,7 +1,7 @@
 //! Parses the start of a period, for `gpio history --since`.
 
 use jiff::civil::{DateTime, Time};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use solder_base::input;
 
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -16,7 +16,7 @@ pub(super) enum SinceError {
 }
 
 /// A date or a time without an offset is in the time zone of `now`.
-pub(super) fn parse(raw: &str, now: &Zoned) -> Result<Timestamp, SinceError> {
+pub(super) fn parse(raw: &str, now: &ZonedDateTime) -> Result<Timestamp, SinceError> {
     let text = input::unquote(raw).to_lowercase();
     match start_of(&text, now) {
         None => Err(SinceError::Invalid(raw.to_owned())),
@@ -25,8 +25,9 @@ pub(super) fn parse(raw: &str, now: &Zoned) -> Result<Timestamp, SinceError> {
     }
 }
 
-fn start_of(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let in_zone = |time: DateTime| Some(time.to_zoned(now.time_zone().clone()).ok()?.timestamp());
+fn start_of(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
+    let in_zone =
+        |time: DateTime| Some(time.to_zoned_datetime(now.time_zone().clone()).ok()?.timestamp());
     let today = now.date();
 
     // A bare number could be hours, a time of day or a year.
@@ -64,7 +65,7 @@ mod tests {
 
     fn since(text: &str) -> Result<String, SinceError> {
         let now: Timestamp = "2027-03-10T11:00:00Z".parse().expect("a valid time");
-        let now = now.to_zoned(TimeZone::fixed(tz::offset(1)));
+        let now = now.to_zoned_datetime(TimeZone::fixed(tz::offset(1)));
         parse(text, &now).map(|start| start.to_string())
     }
 

@@ -80,7 +80,7 @@ fn create_cycles(database: &mut [u8]) {
     // each), and then the page ID of its child.
     const FIRST_CHILD_OFFSET: usize = 24;
 
-    for page in database.chunks_exact_mut(PAGE_BYTES) {
+    for page in database.as_chunks_mut::<PAGE_BYTES>().0 {
         if page[PAGE_TYPE] == BRANCH_TYPE {
             page.copy_within(PAGE_ID, FIRST_CHILD_OFFSET);
         }

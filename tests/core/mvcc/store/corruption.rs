@@ -190,7 +190,7 @@ fn corrupt(bytes: &mut Vec<u8>, rng: &mut Rng) {
 /// Corrupts a message as the network might. If the result does not decode, it would never reach
 /// the store, and the message stays unchanged.
 fn corrupt_encoding<T: Serialize + DeserializeOwned>(message: &mut T, rng: &mut Rng) {
-    let mut bytes = postcard::to_stdvec(message).unwrap();
+    let mut bytes = postcard::to_vec(message).unwrap();
     corrupt(&mut bytes, rng);
     if let Ok(corrupted) = postcard::from_bytes(&bytes) {
         *message = corrupted;

@@ -240,5 +240,5 @@ fn parse_rows(dump: &str) -> Vec<TableRow> {
 }
 
 fn encode(message: &impl serde::Serialize) -> String {
-    to_hex(&postcard::to_stdvec(message).unwrap())
+    to_hex(&postcard::to_vec(message).unwrap())
 }

@@ -216,7 +216,7 @@ struct Layout {
 impl Layout {
     /// Returns the row's value: a CRC of its key and body, and then the body.
     fn encode(self) -> Vec<u8> {
-        let body = postcard::to_stdvec(&(self.format, self.page_bytes, self.word_bits)).unwrap();
+        let body = postcard::to_vec(&(self.format, self.page_bytes, self.word_bits)).unwrap();
         let crc = crc32fast::hash(&[b"layout", &body[..]].concat());
         [&crc.to_le_bytes(), &body[..]].concat()
     }

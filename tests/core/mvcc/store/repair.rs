@@ -109,7 +109,7 @@ fn verifying_is_sent_as_a_want_that_older_versions_ignore() {
     let sent = PeerMessage::Transfer { from: NodeId(1), to: NodeId(2), session, message };
 
     // Transfer, from, to, session, Want, the cursor -1.0, entry 0 of term 0.
-    let bytes = postcard::to_stdvec(&sent).unwrap();
+    let bytes = postcard::to_vec(&sent).unwrap();
     assert_eq!(bytes, [1, 1, 2, 9, 1, 1, 0, 0, 0]);
     let received = postcard::from_bytes(&bytes).unwrap();
     assert!(matches!(received, PeerMessage::Transfer { message: TransferMessage::Verifying, .. }));

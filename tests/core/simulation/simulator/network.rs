@@ -94,7 +94,7 @@ impl Simulation {
         }
 
         // Encoding drops the fields that a real connection does not carry.
-        let bytes = postcard::to_stdvec(message).unwrap();
+        let bytes = postcard::to_vec(message).unwrap();
         let is_duplicated = self.rng.per_mille(self.config.network.duplicate_per_mille);
         let copies = if is_duplicated { 2 } else { 1 };
         for _ in 0..copies {

@@ -53,7 +53,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 /// Returns steps that deliver the message twice, with other work in between.
 fn steps_around(message: Message) -> Vec<u8> {
     let envelope = Envelope { from: SENDER, to: RECEIVER, term: TERM, message };
-    let bytes = postcard::to_stdvec(&envelope).unwrap();
+    let bytes = postcard::to_vec(&envelope).unwrap();
     let length = u8::try_from(bytes.len()).unwrap();
 
     let mut steps = vec![TICK_3_TIMES, FULLY_ADJUSTED_MESSAGE, length];

@@ -109,7 +109,8 @@ impl RowList {
                 .map_err(|error| Error::CannotSort(error.kind()))?;
         }
 
-        bytes.chunks_exact(RowRef::BYTES).map(|row| Ok(RowRef::decode(row)?)).collect()
+        let (rows, _) = bytes.as_chunks::<{ RowRef::BYTES }>();
+        rows.iter().map(|row| Ok(RowRef::decode(row)?)).collect()
     }
 }
 

@@ -159,7 +159,7 @@ impl TestCluster {
         let reasons = self.advise().reasons;
         let reason = reasons.into_iter().find(|reason| reason.id == NodeId(id)).expect("a member");
 
-        let bytes = postcard::to_stdvec(&reason).expect("writing to a Vec cannot fail");
+        let bytes = postcard::to_vec(&reason).expect("writing to a Vec cannot fail");
         assert_eq!(postcard::from_bytes(&bytes), Ok(reason.clone()), "followers see the same");
         reason.text
     }

@@ -172,6 +172,6 @@ fn a_user_without_a_password_never_gets_one() {
         set(&server, CHANGE, "sensor", fields);
 
         let response = authenticate(&server, "sensor", "abc");
-        assert_contains(&response.text(), "password was given for no password user");
+        assert_contains(response.text(), "password was given for no password user");
     }
 }

@@ -78,7 +78,7 @@ impl Plan {
         let current = self.read_target(card);
         let mut candidates = Vec::new();
         for (file, bytes) in &current {
-            for (number, block) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
+            for (number, block) in bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
                 let offset = number * BLOCK_BYTES;
                 let old = earlier.get(file).and_then(|old| old.get(offset..offset + BLOCK_BYTES));
                 let old = old.unwrap_or(&[0; BLOCK_BYTES]);

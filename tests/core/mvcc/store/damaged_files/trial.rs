@@ -58,7 +58,7 @@ pub(super) const VERDICTS: [Verdict; 3] = [Verdict::Right, Verdict::Reported, Ve
 pub(super) fn save_expectations(sample: &Sample) {
     let store = sample.create().store;
     let reads: Vec<u32> = read_everything(&store).into_iter().map(Result::unwrap).collect();
-    fs::write(sample.0.join("reads"), postcard::to_stdvec(&reads).unwrap()).unwrap();
+    fs::write(sample.0.join("reads"), postcard::to_vec(&reads).unwrap()).unwrap();
     fs::write(sample.0.join("snapshot"), with_sha256(backup(&store, &|_| {}).unwrap())).unwrap();
 
     // The WAL still has the entries of the last flush.
@@ -281,5 +281,5 @@ fn read_everything(store: &Store) -> Vec<Result<u32, ReadError>> {
 }
 
 fn checksum(read: Result<impl serde::Serialize, impl Into<ReadError>>) -> Result<u32, ReadError> {
-    Ok(crc32fast::hash(&postcard::to_stdvec(&read.map_err(Into::into)?).unwrap()))
+    Ok(crc32fast::hash(&postcard::to_vec(&read.map_err(Into::into)?).unwrap()))
 }

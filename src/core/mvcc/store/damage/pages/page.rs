@@ -145,6 +145,6 @@ pub(super) fn nodes(page: &[u8], number: u64, kind: u16) -> Option<Vec<Node<'_>>
 /// Returns everything that may be a node, without trusting the page's header.
 pub(super) fn possible_nodes(page: &[u8]) -> impl Iterator<Item = Node<'_>> {
     let nodes_max = page.len() / NODE_HEADER_BYTES;
-    let offsets = page[PAGE_HEADER_BYTES..].chunks_exact(2).take(nodes_max);
+    let offsets = page[PAGE_HEADER_BYTES..].as_chunks::<2>().0.iter().take(nodes_max);
     offsets.filter_map(|offset| Node::decode(page, Fields(offset).u16()?))
 }
