@@ -26,7 +26,7 @@ use super::{
 };
 
 /// Long enough that an open web UI, which fetches new codes every 12 hours, always has valid ones.
-const CODE_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+const CODE_TTL: Duration = Duration::from_hours(24);
 
 /// Enough for a few codes for each phone in a large household. The oldest code is evicted first.
 const CODES_MAX: usize = 100;

@@ -62,7 +62,7 @@ impl Endpoint {
             return text.parse();
         }
 
-        let path = rest.strip_prefix("//").unwrap_or(rest);
+        let path = rest.trim_prefix("//");
         if path.is_empty() {
             return Err("the socket's path is missing. Example: unix:///run/solder.sock".into());
         }
@@ -180,7 +180,7 @@ impl FromStr for Endpoint {
             }
         };
 
-        let authority = rest.strip_suffix('/').unwrap_or(rest);
+        let authority = rest.trim_suffix('/');
         let invalid =
             || format!("{shown:?} is not an endpoint: write host:port or http://host:port");
         let (host, port) = split_host_port(authority).ok_or_else(invalid)?;

@@ -16,7 +16,7 @@ use super::{Endpoint, ErrorKind, Keepalive};
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// The kernel rejects keepalive times above nine hours.
-const KEEPALIVE_MAX: Duration = Duration::from_secs(3600);
+const KEEPALIVE_MAX: Duration = Duration::from_hours(1);
 
 /// An HTTP request for `ask_plain`.
 #[derive(Clone, Copy, Debug)]

@@ -15,7 +15,7 @@ const FLOAT_MAGNITUDE_LIMIT: f64 = 1e20;
 /// a leading zero and whitespace.
 fn parse(text: &str) -> Option<i128> {
     let is_negative = text.starts_with('-');
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let unsigned = text.trim_prefix('-');
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, parse_exponent(exponent)?),
         None => (unsigned, 0),
@@ -51,7 +51,7 @@ fn all_digits(text: &str) -> bool {
 }
 
 fn parse_exponent(text: &str) -> Option<i32> {
-    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let digits = text.trim_prefix(['+', '-']);
     if digits.is_empty() || !all_digits(digits) {
         return None;
     }

@@ -35,7 +35,7 @@ impl ParseError {
         // serde_json puts the position after the text, and protobuf-go puts it first.
         let text = error.to_string();
         let position = format!(" at line {line} column {column}");
-        let text = text.strip_suffix(&position).unwrap_or(&text);
+        let text = text.trim_suffix(&position);
 
         let message = match error.classify() {
             Category::Eof => "unexpected EOF".to_owned(),

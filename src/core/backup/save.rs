@@ -1,12 +1,10 @@
 //! Writes the file of a backup.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use solder_base::system::{if_exists, rename_durably, with_suffix};
 use solder_process::{CliError, CliResult, ErrorCode, go};
 
@@ -41,8 +39,10 @@ pub fn write_full_backup(
 
 /// Always creates a new file, because an existing file may be a link or belong to another user.
 fn create_partial(path: &Path) -> io::Result<File> {
-    let lock = |file: &File| match flock(file, FlockOperation::NonBlockingLockExclusive) {
-        Err(Errno::WOULDBLOCK) => Err(io::Error::other("another backup is writing this file")),
+    let lock = |file: &File| match file.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            Err(io::Error::other("another backup is writing this file"))
+        }
         // Some network file systems have no locks.
         _ => Ok(()),
     };

@@ -225,7 +225,7 @@ fn usage_error(
     if may_be_setting && sections().is_empty() {
         text += solder_config::USE_SOLDER;
     }
-    CliError::new(status, text.strip_prefix("error: ").unwrap_or(&text).trim_end())
+    CliError::new(status, text.trim_prefix("error: ").trim_end())
 }
 
 #[cfg(test)]

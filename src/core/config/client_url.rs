@@ -32,7 +32,7 @@ impl ClientUrl {
             _ => return Ok(ClientUrl::Tcp(Url::parse_listen(text)?)),
         };
 
-        let path = rest.strip_prefix("//").unwrap_or(rest);
+        let path = rest.trim_prefix("//");
         if path.is_empty() {
             return Err(ValueError::NoSocketPath);
         }

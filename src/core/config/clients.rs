@@ -156,7 +156,7 @@ fn is_pattern(entry: &str) -> bool {
 /// As in etcd, 0 selects the default.
 fn watch_progress_interval(reader: &mut SettingsReader<'_>) -> Result<Duration, ConfigError> {
     const KEY: &str = "watch-progress-notify-interval";
-    const DEFAULT: Duration = Duration::from_secs(10 * 60);
+    const DEFAULT: Duration = Duration::from_mins(10);
 
     let interval = reader.duration(KEY, Duration::ZERO)?;
     if !interval.is_zero() {

@@ -141,7 +141,7 @@ impl Sections {
 
     /// Looks up a kind of table by its name in the singular or plural, ignoring case.
     pub(crate) fn find_table_kind(self, word: &str) -> Option<&'static TableKind> {
-        let singular = word.strip_suffix(['s', 'S']).unwrap_or(word);
+        let singular = word.trim_suffix(['s', 'S']);
         self.table_kinds().find(|kind| kind.name.eq_ignore_ascii_case(singular))
     }
 

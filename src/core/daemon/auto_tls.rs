@@ -27,7 +27,7 @@ use solder_config::{CertificateSource, ClientSettings, ClientTls};
 
 use super::error::ServeError;
 
-const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 
 /// How long a router may need to boot. After that, the certificate stays, because programs on the
 /// board may already trust it.

@@ -26,7 +26,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A failure that the probe does not show may recur at each start. A board with devices then runs
 /// for this long, so that its outputs do not count the restarts as a loop.
-const RUN_TIME_MIN: Duration = Duration::from_secs(15 * 60);
+const RUN_TIME_MIN: Duration = Duration::from_mins(15);
 
 /// Opens the member without its storage, if that is what has caused `error`.
 pub(super) fn open(settings: &Settings, error: ServeError) -> Result<OpenedMember, ServeError> {

@@ -176,7 +176,7 @@ fn address_of(name: &str) -> Option<IpAddr> {
 
 /// Compares names without regard to case or a final dot.
 fn is_same_name(name: &str, other: &str) -> bool {
-    let normalize = |name: &str| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    let normalize = |name: &str| name.trim_suffix('.').to_ascii_lowercase();
     !name.is_empty() && normalize(name) == normalize(other)
 }
 
@@ -195,8 +195,8 @@ pub(super) fn is_same_origin(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -
     };
 
     let default_port: &[u8] = if is_tls { b":443" } else { b":80" };
-    let host = host.strip_suffix(default_port).unwrap_or(host);
-    let origin_host = origin_host.strip_suffix(default_port).unwrap_or(origin_host);
+    let host = host.trim_suffix(default_port);
+    let origin_host = origin_host.trim_suffix(default_port);
     origin_scheme.eq_ignore_ascii_case(scheme) && origin_host.eq_ignore_ascii_case(host)
 }
 

@@ -27,9 +27,7 @@ impl<'a> Requester<'a> {
         match self.headers {
             Headers::Http1(head, bytes) => head.header(bytes, name),
             #[cfg(feature = "grpc")]
-            Headers::Http2(headers) => {
-                headers.get(name.strip_prefix("grpc-metadata-").unwrap_or(name))
-            }
+            Headers::Http2(headers) => headers.get(name.trim_prefix("grpc-metadata-")),
         }
     }
 

@@ -13,7 +13,7 @@ async fn overview(session: &Session) -> CliResult<Overview> {
 /// Returns the prefix that gives an access token exactly this device.
 pub(super) async fn token_prefix(typed: &str, session: &Session) -> CliResult<String> {
     let typed = input::unquote(typed);
-    let typed = typed.strip_prefix(DEVICES).unwrap_or(typed).trim_end_matches('/');
+    let typed = typed.trim_prefix(DEVICES).trim_end_matches('/');
 
     let devices = overview(session).await?.devices;
     if devices.contains_key(typed) {

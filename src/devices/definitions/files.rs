@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
-use rustix::fs::{FlockOperation, flock};
 use solder_base::system::{create_private, sync_directory};
 use solder_cli::sections;
 use solder_config::{ConfigError, Definition, Item, Settings, Sources, TableName};
@@ -286,6 +285,6 @@ fn lock_directory(path: &Path) -> io::Result<File> {
 
     // Any user could hold a lock on the directory itself.
     let lock = create_private(&path.with_file_name(".conf.d.lock"))?;
-    flock(&lock, FlockOperation::LockExclusive)?;
+    lock.lock()?;
     Ok(lock)
 }

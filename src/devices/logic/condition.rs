@@ -268,7 +268,7 @@ fn parse_window(text: &str) -> Result<Window, AutomationError> {
 /// `22:00-06:00`.
 pub(super) fn split_window(raw: &str) -> Option<[String; 3]> {
     let lowercase = raw.to_ascii_lowercase().replace('–', "-");
-    let text = lowercase.strip_prefix("from ").unwrap_or(&lowercase);
+    let text = lowercase.trim_prefix("from ");
     let (times, days) = text.split_once(" on ").unwrap_or((text, "daily"));
 
     // The first dash may belong to an offset, as in `sunset-30m-23:00`.

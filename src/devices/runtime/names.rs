@@ -30,7 +30,7 @@ pub(super) fn list_or(names: &[String], if_empty: &str) -> String {
 /// Parses `kitchen/lamp`.
 pub fn parse_device_name(raw: &str) -> Result<DeviceName, NameError> {
     let text = input::unquote(raw);
-    let name = text.strip_prefix(DEVICES).unwrap_or(text);
+    let name = text.trim_prefix(DEVICES);
     DeviceName::parse(name).ok_or_else(|| NameError::InvalidFullName(text.to_owned()))
 }
 

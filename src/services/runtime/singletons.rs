@@ -107,7 +107,7 @@ pub struct SingletonKeys<'a> {
 impl<'a> SingletonKeys<'a> {
     /// The unit without its suffix.
     pub fn name(self) -> &'a str {
-        self.unit.strip_suffix(".service").unwrap_or(self.unit)
+        self.unit.trim_suffix(".service")
     }
 
     /// The instance that the holder publishes. `None` if no service can have the unit's name.

@@ -62,5 +62,5 @@ fn with_exit_status(error: SingletonError) -> CliError {
 
 /// A singleton can be named with or without the suffix `.service`.
 fn without_suffix(name: &str) -> &str {
-    name.strip_suffix(".service").unwrap_or(name)
+    name.trim_suffix(".service")
 }

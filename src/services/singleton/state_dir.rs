@@ -17,7 +17,6 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use solder_base::system::{if_exists, with_suffix};
 
@@ -79,8 +78,7 @@ impl StateDir {
         let path = self.path.with_file_name(format!("{unit}.lock"));
         let file = File::create(&path).map_err(|error| SingletonError::file(&path, error))?;
 
-        flock(&file, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| SingletonError::Duplicate(unit.to_owned()))?;
+        file.try_lock().map_err(|_| SingletonError::Duplicate(unit.to_owned()))?;
         Ok(file)
     }
 

@@ -34,7 +34,7 @@ use super::keys::{KeyKind, QUEUES, Queue, WORKER_LOST};
 const VARIABLE_BYTES_MAX: usize = 100_000;
 
 /// The longest retry delay, unless `--pause` itself is longer.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
+const RETRY_DELAY_MAX: Duration = Duration::from_hours(1);
 
 /// How a worker takes and runs jobs.
 pub(crate) struct WorkerOptions {

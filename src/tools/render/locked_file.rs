@@ -24,7 +24,6 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
 use solder_base::system;
 
 use super::{attributes, new_mode};
@@ -57,7 +56,7 @@ impl LockedFile {
         let name = file.file_name().ok_or_else(not_regular)?;
 
         let dir = File::open(parent)?;
-        flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
+        dir.try_lock()?;
 
         let hidden = |suffix: &str| {
             let mut hidden_name = OsString::from(".");

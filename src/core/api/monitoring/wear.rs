@@ -40,8 +40,8 @@ use solder_cluster::board::record::{CheckedFile, WEAR};
 use crate::Api;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(86_400);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The minimum measuring time for a rate. Over a shorter time, a single database flush would
 /// distort it.

@@ -53,11 +53,7 @@ fn text_chunks(mut rest: &str) -> impl Iterator<Item = Vec<u8>> {
             return None;
         }
 
-        let mut end = rest.len().min(CHUNK_BYTES);
-        while !rest.is_char_boundary(end) {
-            end -= 1;
-        }
-        let (chunk, tail) = rest.split_at(end);
+        let (chunk, tail) = rest.split_at(rest.floor_char_boundary(CHUNK_BYTES));
         rest = tail;
 
         Some(escape_without_quotes(chunk))

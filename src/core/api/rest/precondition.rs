@@ -91,7 +91,7 @@ fn split_tags(tags: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn strip_weak_marker(tag: &[u8]) -> &[u8] {
-    tag.strip_prefix(WEAK_MARKER).unwrap_or(tag)
+    tag.trim_prefix(WEAK_MARKER)
 }
 
 #[cfg(test)]

@@ -195,7 +195,7 @@ fn apply(old: Option<&Entry>, new: Option<&Entry>, service: Owner) -> CliResult 
 
 /// Durably copies an entry to `dir`, which only root can read.
 fn keep(entry: &Entry, dir: &Path) -> io::Result<()> {
-    let copy = dir.join(entry.path.strip_prefix("/").unwrap_or(&entry.path));
+    let copy = dir.join(entry.path.trim_prefix("/"));
     let parent = copy.parent().unwrap_or(dir);
     DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
 

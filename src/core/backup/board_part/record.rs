@@ -144,7 +144,7 @@ fn read_intact(dir: &Path, file: &Path) -> CliResult<Option<String>> {
     let Some(bytes) = bytes else { return Ok(None) };
 
     if !record::is_checked(file) {
-        return Ok(Some(String::from_utf8_lossy(&bytes).into_owned()));
+        return Ok(Some(String::from_utf8_lossy_owned(bytes)));
     }
     Ok(CheckedFile::at(path).decode(&bytes).ok().map(|body| record::with_checksum(&body)))
 }

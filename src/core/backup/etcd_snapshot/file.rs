@@ -7,12 +7,10 @@
 //!
 //! `etcdctl snapshot save` appends the SHA-256. `member/snap/db` in etcd's data directory has none.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use ring::digest::{Context, SHA256};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use solder_process::{Progress, progress};
 
 use super::bbolt::{self, Database};
@@ -38,7 +36,7 @@ pub(super) fn open(path: &Path, check: HashCheck) -> Result<Database, ImportErro
 
     // A running etcd holds an exclusive lock, and would overwrite pages while they are read. Any
     // other error means that this file system has no locks.
-    if flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
+    if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
         return Err(ImportError::InUse);
     }
 

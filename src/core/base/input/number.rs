@@ -24,7 +24,7 @@ pub fn parse_integer(input: &str, range: RangeInclusive<i64>) -> Result<i64, Int
     let text = unquote(input);
     let (min, max) = range.into_inner();
 
-    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let digits = text.trim_prefix(['-', '+']);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(IntegerError::Malformed { text: text.into(), min, max });
     }

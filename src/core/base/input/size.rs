@@ -40,7 +40,7 @@ pub fn parse_size(input: &str) -> Result<i64, SizeError> {
 
     let (sign, number) = match number.strip_prefix('-') {
         Some(number) => (-1, number),
-        None => (1, number.strip_prefix('+').unwrap_or(number)),
+        None => (1, number.trim_prefix('+')),
     };
     let magnitude = scale_decimal(number.trim_end(), unit_bytes).ok_or_else(invalid)?;
 

@@ -68,7 +68,7 @@ impl Url {
             _ => return Err(UrlError::UnknownScheme(text.into())),
         };
 
-        let authority = rest.strip_suffix('/').unwrap_or(rest);
+        let authority = rest.trim_suffix('/');
         if authority.contains(['/', '?', '#']) {
             return Err(UrlError::HasPath(text.into()));
         }

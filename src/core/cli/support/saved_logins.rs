@@ -16,7 +16,6 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use solder_base::input;
@@ -256,7 +255,7 @@ fn lock(dir: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let file = File::open(dir)?;
     // Some network file systems have no locks.
-    let _ = flock(&file, FlockOperation::LockExclusive);
+    let _ = file.lock();
     Ok(file)
 }
 

@@ -134,7 +134,7 @@ fn allow_hyphen_values(command: Command) -> Command {
 /// `-5`, `-`, `-----BEGIN`, `- a list`; but not `-w`, `--prefix` or `--lease=7`.
 fn is_dashed_value(argument: &str) -> bool {
     let Some(rest) = argument.strip_prefix('-') else { return false };
-    let name = rest.strip_prefix('-').unwrap_or(rest);
+    let name = rest.trim_prefix('-');
     let name = name.split('=').next().unwrap_or_default();
 
     !name.starts_with(|first: char| first.is_ascii_alphabetic())

@@ -73,7 +73,7 @@ impl AccessUrl {
 
         let hosts: Vec<_> =
             hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
-        let bare_name = name.strip_prefix(BOARD_PREFIX).unwrap_or(name);
+        let bare_name = name.trim_prefix(BOARD_PREFIX);
         if hosts.is_empty() || !is_valid_name(bare_name) {
             return Err(AccessUrlError::MissingHostOrName);
         }

@@ -93,7 +93,7 @@ impl Credential {
 
     /// Returns the name of the access token that the secret belongs to.
     pub fn token_name(&self) -> &str {
-        self.name.strip_prefix(BROWSER_PREFIX).unwrap_or(&self.name)
+        self.name.trim_prefix(BROWSER_PREFIX)
     }
 
     /// Returns whether this is the credential of another board, whose name is `~` followed by

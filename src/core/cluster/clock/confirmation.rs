@@ -29,7 +29,7 @@ const UNSYNCHRONIZED_ERROR_US: i32 = 16_000_000;
 /// Each query starts systemd-timedated and writes to the journal, so a board that never gets NTP
 /// asks less and less often.
 const QUERY_PAUSE_MIN: Duration = Duration::from_secs(5);
-const QUERY_PAUSE_MAX: Duration = Duration::from_secs(6 * 3600);
+const QUERY_PAUSE_MAX: Duration = Duration::from_hours(6);
 
 /// Enough for a slow board to start systemd-timedated.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);

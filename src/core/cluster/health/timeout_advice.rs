@@ -28,7 +28,7 @@ const GAPS_MIN: usize = 2;
 const GAPS_MAX: usize = 16;
 
 /// How often to repeat the advice in the log.
-const ADVICE_INTERVAL: Duration = Duration::from_secs(3600);
+const ADVICE_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Suggested election timeouts are multiples of this.
 const STEP_MS: u128 = 500;

@@ -22,7 +22,7 @@ use solder_base::types::Revision;
 
 use crate::board::options::AutoCompaction;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The interval between compactions in revision mode.
 const REVISION_MODE_INTERVAL: Duration = Duration::from_secs(300);

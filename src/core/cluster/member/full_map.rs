@@ -14,7 +14,7 @@ use crate::engine::StoreLimits;
 /// The wait before another copy of about the same size. It doubles with each attempt, until a store
 /// that never fits costs one copy a day.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(10);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
+const RETRY_DELAY_MAX: Duration = Duration::from_hours(24);
 
 /// A store that has shrunk to this percentage since the last attempt is copied without that wait.
 const SHRUNK_PERCENT: u64 = 90;

@@ -16,8 +16,8 @@ use solder_mvcc::store::CheckSource;
 use super::Member;
 use crate::board::store_crashes;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-const HOUR: Duration = Duration::from_secs(3600);
+const CHECK_INTERVAL: Duration = Duration::from_hours(24);
+const HOUR: Duration = Duration::from_hours(1);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Each attempt to save a file can wear a failing disk.

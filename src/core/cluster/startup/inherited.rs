@@ -80,7 +80,7 @@ impl InheritedTokens {
         keys.rows.retain(|row| {
             let Some(name) = token_name(row) else { return true };
             // A browser secret is kept if its token is.
-            let token = name.strip_prefix(BROWSER_PREFIX).unwrap_or(name);
+            let token = name.trim_prefix(BROWSER_PREFIX);
             names.iter().any(|kept| kept == token)
         });
 
@@ -92,8 +92,7 @@ impl InheritedTokens {
     /// `exempt`. A token with another secret does not count, because its name was reused.
     pub fn retain_shared(&mut self, other: &InheritedTokens, exempt: &[String]) {
         self.keys.rows.retain(|row| {
-            let token =
-                token_name(row).map(|name| name.strip_prefix(BROWSER_PREFIX).unwrap_or(name));
+            let token = token_name(row).map(|name| name.trim_prefix(BROWSER_PREFIX));
             let is_exempt = exempt.iter().any(|name| Some(name.as_str()) == token);
 
             let theirs = other.keys.rows.iter().find(|theirs| theirs.key == row.key);

@@ -9,7 +9,7 @@ use super::unquote;
 /// Default units for a number without a unit. Each setting chooses its own.
 pub const MILLISECOND: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
-pub const HOUR: Duration = Duration::from_secs(3600);
+pub const HOUR: Duration = Duration::from_hours(1);
 
 /// The names of each unit, and its length in nanoseconds. There are no months and years, because
 /// their length varies. Letter case is ignored, so `M` is a minute.
@@ -89,7 +89,7 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, DurationE
 fn sum_parts(text: &str, default_unit: Duration) -> Result<u128, DurationError> {
     let malformed = || DurationError::Malformed(text.into());
     let lower = text.to_lowercase();
-    let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
+    let mut rest = lower.trim_prefix('+');
 
     // Each round of the loop adds one number with its unit. A number may lack a unit only if it
     // stands alone.
@@ -253,7 +253,7 @@ mod tests {
             ("3µs", Duration::from_micros(3)),
             ("3μs", Duration::from_micros(3)),
             ("0.3333333333333333333h", Duration::from_nanos(1_199_999_999_999)),
-            ("2562047h", Duration::from_secs(2_562_047 * 3600)),
+            ("2562047h", Duration::from_hours(2562047)),
         ] {
             assert_eq!(parse_duration(text, SECOND), Ok(expected), "{text:?}");
         }

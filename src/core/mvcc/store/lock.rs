@@ -1,10 +1,7 @@
 //! An exclusive file lock, which only one process can hold at a time.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io;
-
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 
 /// Holds an exclusive `flock` on a file until it is dropped.
 #[derive(Debug, derive_more::Deref)]
@@ -13,10 +10,10 @@ pub struct FileLock(File);
 impl FileLock {
     /// Tries to take the lock. If another process holds it, the inner `Err` returns the file.
     pub fn try_lock(file: File) -> io::Result<Result<FileLock, File>> {
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => Ok(Ok(FileLock(file))),
-            Err(Errno::WOULDBLOCK) => Ok(Err(file)),
-            Err(error) => Err(error.into()),
+            Err(TryLockError::WouldBlock) => Ok(Err(file)),
+            Err(TryLockError::Error(error)) => Err(error),
         }
     }
 }
@@ -25,7 +22,7 @@ impl Drop for FileLock {
     /// Unlocks explicitly. Closing is not enough: a child process that was forked a moment ago, and
     /// has not executed its program yet, still has the file open, and with it the lock.
     fn drop(&mut self) {
-        let _ = flock(&self.0, FlockOperation::Unlock);
+        let _ = self.0.unlock();
     }
 }
 

@@ -242,7 +242,7 @@ pub fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         return Err(SystemctlError::Failed { verb: args[0].to_owned(), stderr });
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 #[cfg(test)]

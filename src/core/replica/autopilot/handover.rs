@@ -34,7 +34,7 @@ const DEMOTION_DELAY_MAX: Duration = Duration::from_secs(40);
 
 /// The pauses after consecutive handovers are 1, 4, 16 and then 60 minutes.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 const PAUSE_GROWTH: u32 = 4;
 
 /// What the leader knows about another voter.

@@ -140,7 +140,7 @@ fn between(phrase: &str) -> Option<String> {
     let (subject, bounds) = split_at(&padded, " between ")?;
     let (low, high) = split_at(bounds, " and ")?;
 
-    let subject = subject.strip_suffix(" is").unwrap_or(subject);
+    let subject = subject.trim_suffix(" is");
     if is_any(subject, &["", "time"]) && TimeOfDay::parse(low).is_ok() {
         return Some(format!("{low} to {high}"));
     }

@@ -124,7 +124,7 @@ impl AmbiguousWindow {
     /// Checks all windows in the value of a key.
     pub(crate) fn in_value(value: &str) -> Option<AmbiguousWindow> {
         let lowercase = input::unquote(value).to_ascii_lowercase();
-        let text = format!(" {}", lowercase.strip_prefix("paused").unwrap_or(&lowercase));
+        let text = format!(" {}", lowercase.trim_prefix("paused"));
 
         let mut rest = Some(text.as_str());
         let clauses = std::iter::from_fn(|| {

@@ -21,7 +21,7 @@ pub(crate) fn parse_number(text: &str) -> Result<f64, InvalidNumber> {
     }
 
     // `vcgencmd measure_temp` prints this prefix. Other programs print the Unicode minus sign.
-    let normalized = text.strip_prefix("temp=").unwrap_or(text).replace('−', "-");
+    let normalized = text.trim_prefix("temp=").replace('−', "-");
 
     // Try the whole text first, so that the exponent of `1e3` is not taken for a unit.
     if normalized.starts_with(is_number_char)

@@ -55,7 +55,7 @@ use super::handle::AgentHandle;
 pub(super) const HISTORY_DIR: &str = solder_cluster::board::record::DIR;
 
 /// The history has one entry per sensor for each interval of this length.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(15 * 60);
+const SAMPLE_INTERVAL: Duration = Duration::from_mins(15);
 
 /// The number of 15-minute intervals between writes.
 const SAMPLES_PER_FLUSH: u32 = 4;

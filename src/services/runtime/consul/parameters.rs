@@ -8,8 +8,8 @@ use super::filter::Filter;
 use super::{ConsulError, DATACENTER};
 
 /// Consul's default and limit for the duration of a blocking query.
-const DEFAULT_WAIT: Duration = Duration::from_secs(5 * 60);
-const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+const DEFAULT_WAIT: Duration = Duration::from_mins(5);
+const WAIT_MAX: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
 pub(super) struct Parameters {

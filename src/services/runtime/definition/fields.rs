@@ -173,7 +173,7 @@ fn parse_check(text: &str) -> Result<SecretUrl, ServiceValueError> {
 /// Parses a port, written as `8080` or `:8080`.
 pub(crate) fn parse_port(text: &str) -> Result<u16, ServiceValueError> {
     let text = input::unquote(text);
-    let digits = text.strip_prefix(':').unwrap_or(text);
+    let digits = text.trim_prefix(':');
     Ok(input::parse_integer(digits, 1..=u16::MAX.into())? as u16)
 }
 

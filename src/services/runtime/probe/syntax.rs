@@ -141,7 +141,7 @@ fn parse_tcp(target: &str) -> Option<NetworkCheck> {
 
 /// Returns true for a name such as `nas.lan`, but not for a mistyped address such as `10.0.0.300`.
 pub(crate) fn is_host_name(text: &str) -> bool {
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))

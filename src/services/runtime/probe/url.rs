@@ -79,7 +79,7 @@ impl HttpUrl {
     pub(super) fn host_header(&self) -> String {
         let authority = authority(&self.host, self.port);
         let default_suffix = format!(":{}", default_port(self.is_tls));
-        authority.strip_suffix(&default_suffix).unwrap_or(&authority).to_owned()
+        authority.trim_suffix(&default_suffix).to_owned()
     }
 
     /// Returns the URL for error messages, which are published.

@@ -23,7 +23,7 @@ pub fn is_unknown(alert: &Condition, status: &ClusterStatus) -> bool {
         return boards.iter().any(|board| board.id == alert.member && board.is_silent());
     }
     if alert.is(TASK_FAILED) {
-        let host = alert.subject.strip_prefix("on ").unwrap_or(&alert.subject);
+        let host = alert.subject.trim_prefix("on ");
         return board_named(boards, host).is_some_and(BoardStatus::is_silent);
     }
 

@@ -10,7 +10,6 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{self, Path, PathBuf};
 
 use clap::Args;
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::geteuid;
 use serde::Serialize;
 use solder_base::input;
@@ -258,7 +257,7 @@ impl OutputFile {
     fn replace(&self, text: &str, mode: u32) -> io::Result<()> {
         let dir = File::open(self.path.parent().unwrap_or(&self.path))?;
         // Some network file systems have no locks.
-        let _ = flock(&dir, FlockOperation::LockExclusive);
+        let _ = dir.lock();
 
         let current = read(&self.path)?;
         if current != self.old && current != Some(text.into()) {
@@ -335,7 +334,7 @@ fn read(path: &Path) -> io::Result<Option<Secret>> {
     let Some(file) = if_exists(File::open(path))? else { return Ok(None) };
     let mut bytes = Vec::new();
     file.take(READ_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(Some(Secret::new(String::from_utf8_lossy(&bytes).into_owned())))
+    Ok(Some(Secret::new(String::from_utf8_lossy_owned(bytes))))
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> CliError {

@@ -13,7 +13,7 @@ use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest};
 use super::card::{self, CardArgs};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, values};
 
-const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
+const DEFAULT_TTL: Duration = Duration::from_hours(24);
 
 #[derive(Args)]
 pub(crate) struct InviteArgs {

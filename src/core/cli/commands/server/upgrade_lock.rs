@@ -22,7 +22,7 @@ const LEASE_TTL_S: i64 = 60;
 const ATTEMPT_TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// A board that is stuck must not keep the others from upgrading.
-const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
+const TIME_LIMIT: Duration = Duration::from_mins(5);
 
 /// Long enough for an election. A cluster that stays unavailable has no quorum to protect.
 const OUTAGE_TIME_LIMIT: Duration = Duration::from_secs(15);

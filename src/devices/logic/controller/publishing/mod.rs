@@ -37,7 +37,7 @@ use crate::controller::storage::GuardFile;
 const WRITE_RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The pauses between writes of the same device list, in case another writer keeps changing it.
-const LIST_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(3600));
+const LIST_RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_hours(1));
 
 /// This limit keeps a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DEVICES_MAX: usize = 20;

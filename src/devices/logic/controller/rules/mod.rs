@@ -35,7 +35,7 @@ use crate::{DeviceName, KeyPart, Level, Trust};
 
 /// How long a value rule can be overruled. Without this limit, a heater that was switched on in a
 /// warm room would stay on, because its rule would never change.
-pub(crate) const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const OVERRIDE_MAX: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RuleSet {

@@ -23,10 +23,10 @@ use crate::engine::View;
 /// because a disk that keeps no data would otherwise keep the leader and the network busy.
 const PROMPT_REPAIRS: u32 = 3;
 const DELAY_MIN: Duration = Duration::from_secs(10);
-const DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
+const DELAY_MAX: Duration = Duration::from_hours(6);
 
 /// Damage that comes this long after the previous damage starts a new count.
-const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
+const FORGET_AFTER: Duration = Duration::from_hours(24);
 
 /// Decides when the repair of a damaged store may start. Whether the store is damaged is a fact of
 /// the `View`, because every request checks it.
