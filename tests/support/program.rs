@@ -12,7 +12,7 @@ use crate::random;
 /// Returns the directory of Cargo's current profile, such as `target/debug`.
 pub(crate) fn build_dir() -> PathBuf {
     let test_program = env::current_exe().expect("the path of this program");
-    let dir = test_program.ancestors().nth(2).expect("test programs are in deps/");
+    let dir = test_program.ancestors().nth(5).expect("tests are in build/PACKAGE/HASH/out/");
     dir.to_owned()
 }
 
