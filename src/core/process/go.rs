@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 pub use solder_client::client::reason;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 /// Go's short escapes: the letters after the backslash, and the bytes that they stand for.
 const ESCAPE_LETTERS: &[u8; 9] = b"abfnrtv\\\"";
@@ -40,12 +41,11 @@ fn quote_char(out: &mut String, char: char) {
     };
 }
 
-/// Uses `escape_debug`, which escapes unprintable characters. It also escapes a combining mark at
-/// the start of a string, so the character is tested after a letter.
+/// Go's `unicode.IsPrint`. Rust's `escape_debug` differs, because it escapes combining marks.
 fn is_printable(char: char) -> bool {
-    char == '\''
-        || (' '..='~').contains(&char)
-        || format!("a{char}").escape_debug().nth(1) == Some(char)
+    use GeneralCategoryGroup::{Other, Separator};
+
+    char == ' ' || !matches!(char.general_category_group(), Other | Separator)
 }
 
 /// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes
