@@ -111,6 +111,11 @@ impl Caller {
         self.stage.set(if is_checked_by_store { Stage::Committed } else { Stage::Changing });
     }
 
+    /// From now on, a request that loses its right reports that its change may still apply.
+    pub(crate) fn begin_change(&self) {
+        self.stage.set(Stage::Changing);
+    }
+
     /// From now on, the request continues whichever right the client loses.
     pub(crate) fn commit(&self) {
         self.stage.set(Stage::Committed);

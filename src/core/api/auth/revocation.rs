@@ -127,7 +127,7 @@ impl Api {
         if self.may_have_lost_rights(caller) {
             self.catch_up().await?;
         }
-        caller.stage.set(Stage::Changing);
+        caller.begin_change();
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl Api {
         if self.may_have_lost_rights(caller) {
             self.try_to_catch_up().await;
         }
-        caller.stage.set(Stage::Changing);
+        caller.begin_change();
     }
 
     /// Authentication cannot be enabled without a root user. So clusters that use no credentials do

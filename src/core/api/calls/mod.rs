@@ -137,6 +137,9 @@ enum Effect {
     /// The call changes members, settings, users or tokens. Once started, it runs to its end, so
     /// that a client that revokes its own access token gets the response.
     Cluster,
+    /// The call adds or promotes a member. Its handler passes a read barrier itself, after the
+    /// checks that give etcd's errors without a quorum.
+    Admission,
 }
 
 #[derive(Clone, Copy)]
@@ -210,6 +213,10 @@ impl Endpoint {
         Endpoint { effect: Effect::Cluster, ..self }
     }
 
+    const fn admits_member(self) -> Endpoint {
+        Endpoint { effect: Effect::Admission, ..self }
+    }
+
     /// Marks a call that waits in a queue. It notices a revocation itself, because it must leave
     /// the queue then.
     const fn queued(self) -> Endpoint {
@@ -243,10 +250,10 @@ static CALLS: &[Endpoint] = &[
     stream::<rpc::LeaseKeepAliveRequest>(),
     unary::<rpc::LeaseTimeToLiveRequest>().with_alias("/v3/kv/lease/timetolive"),
     unary::<rpc::LeaseLeasesRequest>().with_alias("/v3/kv/lease/leases"),
-    unary::<rpc::MemberAddRequest>().affects_cluster(),
+    unary::<rpc::MemberAddRequest>().admits_member(),
     unary::<rpc::MemberEndRequest>().affects_cluster(),
     unary::<rpc::MemberUpdateRequest>().affects_cluster(),
-    unary::<rpc::MemberPromoteRequest>().affects_cluster(),
+    unary::<rpc::MemberPromoteRequest>().admits_member(),
     unary::<rpc::MemberListRequest>(),
     unary::<rpc::MemberRenewKeyRequest>().affects_cluster(),
     unary::<rpc::MemberRenewKeyOfRequest>().affects_cluster(),

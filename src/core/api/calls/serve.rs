@@ -34,6 +34,9 @@ pub(super) async fn handle_unary<C: RawUnaryHandler>(
         // Boxed, because these calls are rare.
         Effect::Board => Box::pin(authorize_for_board(api, caller, needs())).await,
         Effect::Cluster => Box::pin(authorize_for_cluster(api, caller, &needs)).await,
+        Effect::Admission => {
+            Box::pin(api.authorize(caller, needs())).await.map(|()| caller.begin_change())
+        }
     };
     let result = match authorized {
         Ok(()) => request.serve(api, caller, responder).await,
