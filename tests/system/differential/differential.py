@@ -425,7 +425,14 @@ class Sequence:
 def start_servers(solder: str, etcd: str) -> Iterator[list[Server]]:
     commands = {
         "solder": [solder, "serve", "--no-mdns"],
-        "etcd": [etcd, "--unsafe-no-fsync", "--heartbeat-interval=50", "--election-timeout=250"],
+        # Until etcd commits a batch, it can check the rights that a user had before a change in that batch.
+        "etcd": [
+            etcd,
+            "--unsafe-no-fsync",
+            "--heartbeat-interval=50",
+            "--election-timeout=250",
+            "--backend-batch-limit=1",
+        ],
     }
     ports = free_ports(4)
 
