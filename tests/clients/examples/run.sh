@@ -150,6 +150,8 @@ set_up_board() {
     ip address add "$address/24" dev lan
     ip link set lan up
     ip link set switch up
+    printf '127.0.0.1 localhost\n%s kitchen.local\n' "$address" >hosts
+    mount --bind hosts /etc/hosts
     printf '[devices.lamp]\nline = "GPIO17"\ndirection = "output"\n' >solder.toml
     start_server
     solder service add web --port 80 --check off >/dev/null
@@ -297,11 +299,11 @@ for language in "${languages[@]}"; do
 done
 [ "$1" != --install ] || exit 0
 
-# The script runs itself again in a new network namespace.
+# The script runs itself again in new network and mount namespaces.
 if [ -z "${EXAMPLES_NAMESPACE:-}" ]; then
     require_root
-    require_programs curl ip setsid unshare
-    EXAMPLES_NAMESPACE=yes exec unshare --net "$0" "$@"
+    require_programs curl ip mount setsid unshare
+    EXAMPLES_NAMESPACE=yes exec unshare --net --mount "$0" "$@"
 fi
 binary=$(realpath "$1")
 run_programs
