@@ -34,9 +34,7 @@ pub(super) async fn handle_unary<C: RawUnaryHandler>(
         // Boxed, because these calls are rare.
         Effect::Board => Box::pin(authorize_for_board(api, caller, needs())).await,
         Effect::Cluster => Box::pin(authorize_for_cluster(api, caller, &needs)).await,
-        Effect::Admission => {
-            Box::pin(api.authorize(caller, needs())).await.map(|()| caller.begin_change())
-        }
+        Effect::Admission => Box::pin(authorize_for_admission(api, caller, needs())).await,
     };
     let result = match authorized {
         Ok(()) => request.serve(api, caller, responder).await,
@@ -64,6 +62,13 @@ async fn authorize_for_cluster(api: &Api, caller: &Caller, needs: &dyn Fn() -> N
     api.catch_up().await?;
     api.authorize(caller, needs()).await?;
     caller.commit();
+    Ok(())
+}
+
+/// The rights are checked again when the handler resumes after its read barrier.
+async fn authorize_for_admission(api: &Api, caller: &Caller, needs: Needs) -> ApiResult {
+    api.authorize(caller, needs).await?;
+    caller.begin_change();
     Ok(())
 }
 

@@ -27,6 +27,8 @@ impl MembershipHandle<'_> {
         is_learner: bool,
     ) -> Result<(MemberInfo, Vec<MemberInfo>), Error> {
         self.check_addition(is_learner)?;
+
+        // The API relies on this barrier to notice that the client has lost its right.
         self.engine.read_barrier().await?;
 
         // A board that has just joined may only now have found out that it is a learner. It could
@@ -167,6 +169,7 @@ impl MembershipHandle<'_> {
             return Err(Error::NoLeader);
         }
 
+        // As in `add`, the API relies on the read barrier of this check.
         self.check_exists(id).await?;
         self.check_promotion(id)?;
 
