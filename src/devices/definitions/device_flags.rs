@@ -65,7 +65,7 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("step", "NUMBER", "Increment of a virtual number in the web UI and Home Assistant"),
     ("gap", "NUMBER", "Hysteresis of conditions that compare with this virtual number"),
     ("retries", "N", "How often to repeat a failed read"),
-    ("max-age", "DURATION", "Treat an older sensor file, virtual number or MQTT value as unknown"),
+    ("max-age", "DURATION", "Treat an older value as unknown. For a file: 15m, or 'never'"),
     ("class", "CLASS", "Device class in Home Assistant, such as light"),
 ];
 

@@ -21,6 +21,24 @@ fn wait_until_expired(cluster: &Cluster, sensor: &str) {
     wait::until(&format!("{sensor} has expired"), || read_key(cluster, &key).contains("max-age"));
 }
 
+#[test]
+fn an_old_sensor_file_is_unknown_by_default() {
+    require::solder();
+    let mut cluster = Cluster::with_voters(1);
+    write_reading(&cluster, "old", SystemTime::now() - Duration::from_mins(20));
+    write_reading(&cluster, "recent", SystemTime::now() - Duration::from_mins(5));
+
+    let config = "[devices]
+        old = { sensor = '$DIR/old', retries = 0 }
+        recent = { sensor = '$DIR/recent' }
+        constant = { sensor = '$DIR/old', max-age = 'never' }";
+    restart_with_config(&mut cluster, 0, config);
+
+    wait_until_expired(&cluster, "old");
+    wait_for_state(&cluster, "m0/recent", "15");
+    wait_for_state(&cluster, "m0/constant", "15");
+}
+
 /// A board without a battery-backed clock can be behind. It then sees modification times in the
 /// future.
 #[test]

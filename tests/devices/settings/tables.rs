@@ -110,6 +110,22 @@ fn parses_the_rules_of_an_output() {
 }
 
 #[test]
+fn a_sensor_file_has_a_max_age_unless_that_is_never() {
+    let max_age_min = |table: &str| {
+        let file = ConfigFile::new(format!("[devices.temp]\n{table}"));
+        let devices = file.settings().devices().cloned().unwrap().devices;
+        let HardwareKind::Sensor(sensor) = &devices["temp"].kind else { panic!("{devices:?}") };
+        sensor.max_age.map(|age| age.as_secs() / 60)
+    };
+
+    assert_eq!(max_age_min("sensor = /run/temp"), Some(15));
+    assert_eq!(max_age_min("sensor = /run/temp\ninterval = 1h"), Some(120));
+    assert_eq!(max_age_min("sensor = /run/temp\ninterval = 1h\nmax-age = 2m"), Some(2));
+    assert_eq!(max_age_min("sensor = /run/temp\nmax-age = Never"), None);
+    assert_eq!(max_age_min("sensor = cpu/temperature\nmax-age = never"), None);
+}
+
+#[test]
 fn pwm_accepts_only_a_line_with_hardware_pwm() {
     for line in ["GPIO18", "gpio 18", "pin12"] {
         let file = ConfigFile::new(format!("[devices.fan]\npwm = '{line}'"));

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use solder_base::input::write_duration;
 use solder_programs::{ProgramError, ProgramFileError};
 
 use super::line_names::LineNameError;
@@ -143,9 +144,16 @@ pub(crate) enum FileProblem {
         "is empty. The program that updates it should write a temporary file, then rename that file"
     )]
     Empty,
-    #[error("is older than `max-age`. Check that the program that updates it is running")]
-    Outdated,
-    #[error("is dated in the future, so it fails `max-age` until it is updated. Check the clock")]
+    #[error(
+        "has not been updated for {} (max-age). Check the program that writes it. If that is \
+         normal, set a longer `max-age`, or max-age = \"never\"",
+        write_duration(*.0)
+    )]
+    Outdated(Duration),
+    #[error(
+        "is dated in the future, so its age is unknown until it is updated. Check the clock, or set \
+         max-age = \"never\""
+    )]
     FutureDate,
     #[error("contains {0}")]
     InvalidNumber(#[from] InvalidNumber),

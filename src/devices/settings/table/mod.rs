@@ -145,6 +145,8 @@ const DEFAULT_FAILSAFE_AFTER: Duration = Duration::from_secs(30);
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(10);
 const DEFAULT_RETRIES: i64 = 2;
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
+/// A program that writes a sensor's file every five minutes may fail once.
+const DEFAULT_MAX_AGE: Duration = Duration::from_mins(15);
 /// LEDs and fans work well with this period.
 const DEFAULT_PWM_PERIOD: Duration = Duration::from_millis(1);
 /// Servos expect 50 pulses per second.
@@ -514,22 +516,29 @@ impl DeviceTable<'_> {
             unit: self.sensor_unit(line).unwrap_or_default().to_owned(),
             interval: interval.max(SENSOR_INTERVAL_MIN),
             min_change,
-            max_age: self.max_age(line)?,
+            max_age: self.max_age(line, interval)?,
         };
         Ok(DeviceConfig::new(line, HardwareKind::Sensor(sensor)))
     }
 
-    fn max_age(&self, path: &str) -> Result<Option<Duration>, ConfigError> {
-        let Some(max_age) = self.duration("max-age")? else { return Ok(None) };
-        if max_age.is_zero() {
-            return Err(self.error(DeviceTableError::Zero { key: "max-age" }));
-        }
-
+    /// Returns `None` for `never`. Only a read can tell whether a file is the kernel's, because its
+    /// path may be a link. So those files get the default too, which is then ignored.
+    fn max_age(&self, path: &str, interval: Duration) -> Result<Option<Duration>, ConfigError> {
         // The kernel does not update the modification times of its files.
-        if !path.starts_with('/') || path.starts_with("/sys/") || path.starts_with("/proc/") {
-            return Err(self.error(DeviceTableError::MaxAgeOfKernelSensor));
+        let is_of_kernel =
+            !path.starts_with('/') || path.starts_with("/sys/") || path.starts_with("/proc/");
+
+        match self.get("max-age", parse_duration_or_never)? {
+            // A file that is read rarely is probably written as rarely.
+            None => Ok(Some(DEFAULT_MAX_AGE.max(interval.saturating_mul(2)))),
+            Some(Some(Duration::ZERO)) => {
+                Err(self.error(DeviceTableError::Zero { key: "max-age" }))
+            }
+            Some(Some(_)) if is_of_kernel => {
+                Err(self.error(DeviceTableError::MaxAgeOfKernelSensor))
+            }
+            Some(max_age) => Ok(max_age),
         }
-        Ok(Some(max_age))
     }
 
     /// Returns the configured unit, or else the kernel's unit for this sensor.
@@ -616,7 +625,7 @@ impl DeviceTable<'_> {
     /// Parses the level that the output takes once its board has had no quorum for
     /// `failsafe-after`. With `never`, the level applies only when Solder stops or crashes.
     fn failsafe(&self) -> Result<Option<Failsafe>, ConfigError> {
-        let after = self.get("failsafe-after", parse_failsafe_delay)?;
+        let after = self.get("failsafe-after", parse_duration_or_never)?;
         let level = self.get("failsafe", |text| self.failsafe_level(text))?.flatten();
         if after.is_some() && level.is_none() {
             return Err(self.error(DeviceTableError::NoFailsafe));
@@ -670,7 +679,7 @@ fn parse_pwm_target(text: &str) -> Result<PwmTarget, DeviceValueError> {
 }
 
 /// Returns `None` for `never`.
-fn parse_failsafe_delay(text: &str) -> Result<Option<Duration>, DurationError> {
+fn parse_duration_or_never(text: &str) -> Result<Option<Duration>, DurationError> {
     if input::unquote(text).eq_ignore_ascii_case("never") {
         return Ok(None);
     }
