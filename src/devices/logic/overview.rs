@@ -248,6 +248,14 @@ impl Overview {
         feedback.check(state, (output, part, value))
     }
 
+    /// Explains why an output's stored limit distrusts a device, although its state may be known.
+    pub fn wiring_errors(&self, output: &DeviceName) -> Vec<WiringError> {
+        let state = self.devices.get(&output.to_string());
+        let limit = state.and_then(|state| Limit::parse(state.limit.as_ref()?).ok());
+        let check = WiringCheck { inventory: self, output };
+        Vec::from_iter(limit.and_then(|limit| check.senders(&limit).err()))
+    }
+
     /// Checks that the device is an output.
     pub fn check_combine(&self, output: &DeviceName) -> Result<(), WiringError> {
         WiringCheck { inventory: self, output }.output_kind()?;
@@ -280,6 +288,10 @@ impl Inventory for Overview {
 
     fn range(&self, device: &DeviceName) -> Option<NumberRange> {
         self.devices.get(&device.to_string())?.number
+    }
+
+    fn outliving_sender(&self, device: &DeviceName) -> Option<DeviceState> {
+        self.devices.get(&device.to_string()).filter(|state| state.outlives_sender).cloned()
     }
 
     /// Includes paused wires, so that they can be resumed without forming a cycle.

@@ -38,6 +38,9 @@ pub struct Report {
     /// A virtual switch is on until a rule or a timer of its board switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
+    /// The rules of a virtual switch read a device that [outlives its sender](Self::outlives_sender).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub input_outlives_sender: bool,
     #[serde(flatten)]
     pub device: ListedDevice,
     /// How often an input or an output has come on since its board started.
@@ -123,6 +126,12 @@ impl Report {
     /// switch needs that level in order to go off.
     pub fn shown_state(&self) -> &str {
         if self.trust.is_known() { &self.state } else { UNKNOWN }
+    }
+
+    /// Tells whether the state may be that of an MQTT sender that has died, because nothing would
+    /// reveal its death. Rules use such a state, but limits do not.
+    pub(crate) fn outlives_sender(&self) -> bool {
+        self.input_outlives_sender || self.device.outlives_sender()
     }
 
     /// Returns `None` if another program has written the key, or if it was deleted.

@@ -41,7 +41,8 @@ pub struct DeviceState {
     /// See `Report::unsubscribed`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unsubscribed: bool,
-    /// It is a switch with a topic, and has neither `availability` nor `max-age`.
+    /// It is a switch with a topic, and has neither `availability` nor `max-age`. Or it is a
+    /// virtual switch whose rules read such a switch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outlives_sender: bool,
     /// It is a sensor that counts pulses.
@@ -221,6 +222,7 @@ impl DeviceState {
             throttled: report.throttled,
             awaits_value: report.awaits_value,
             unsubscribed: report.unsubscribed,
+            outlives_sender: report.outlives_sender(),
             state: report.shown_state().to_owned(),
             health: if report.shown_state() == UNKNOWN { Health::Failed } else { Health::Healthy },
             reason: reason.clone(),

@@ -3,7 +3,7 @@
 //! The same checks reject a new rule, and find a stored rule that no longer works. They see the
 //! cluster through an [`Inventory`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::condition::CONDITIONS_MAX;
 use super::cycles::Cycles;
@@ -75,6 +75,13 @@ pub enum WiringError {
     TooManyConditions,
     #[error("{0} is compared with itself: compare it with a number or another device")]
     ComparedWithItself(DeviceName),
+    /// The limit reads this switch, either directly or through virtual switches.
+    #[error(
+        "a limit cannot rely on {0}, which keeps its last state if its MQTT sender dies. Set \
+         `availability` or `max-age` in its config on {board}",
+        board = .0.board
+    )]
+    OutlivesSender(DeviceName),
 
     // Named rules.
     #[error("{output} has the rule {stored}, and names must differ in more than their letter case")]
@@ -114,6 +121,9 @@ pub(super) trait Inventory {
 
     /// Returns `None` unless the device is a virtual number.
     fn range(&self, device: &DeviceName) -> Option<NumberRange>;
+
+    /// Returns the state of a device that has `DeviceState::outlives_sender`.
+    fn outliving_sender(&self, device: &DeviceName) -> Option<DeviceState>;
 
     /// Returns the devices that switch this output through a wire.
     fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName>;
@@ -157,7 +167,26 @@ impl WiringCheck<'_> {
 
     pub(super) fn limit(&self, limit: &Limit) -> Result<(), WiringError> {
         self.output_kind()?;
-        self.conditions(&limit.conditions)
+        self.conditions(&limit.conditions)?;
+        self.senders(limit)
+    }
+
+    /// Checks that the limit would notice the death of each MQTT sender that it depends on.
+    pub(super) fn senders(&self, limit: &Limit) -> Result<(), WiringError> {
+        let mut unvisited: Vec<DeviceName> = limit.inputs().cloned().collect();
+        let mut visited = BTreeSet::new();
+        while let Some(device) = unvisited.pop() {
+            let Some(state) = self.inventory.outliving_sender(&device) else { continue };
+            if state.has_topic() {
+                return Err(WiringError::OutlivesSender(device));
+            }
+
+            if visited.insert(device) {
+                let conditions = state.active_rules().flat_map(|(_, rule)| rule.conditions);
+                unvisited.extend(conditions.filter_map(|condition| condition.subject().cloned()));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the output, whose state this is, can have the level of a named rule.

@@ -120,18 +120,37 @@ fn rules_follow_a_number_and_a_switch_that_no_command_can_set() {
 }
 
 #[test]
-fn a_limit_that_cannot_notice_a_dead_sender_has_a_warning() {
+fn a_limit_that_cannot_notice_a_dead_sender_is_rejected_or_trips() {
+    const PROBLEM: &str = "a limit cannot rely on m0/door";
     let broker = MockBroker::start();
     let board = ReloadFixture::start(&config(&broker.url(), &[door("door")]));
+    let cli = &board.cli;
     wait_for_error(&board.cluster, "door", "the broker's ACL");
+    broker.publish(DOOR, CLOSED);
 
-    let output = board.cli.run("gpio limit m0/heater --while 'm0/door off'");
-    assert_contains(&output.stderr, "Warning: m0/door keeps its last state");
-    let has_warning = || board.cli.run("status").stdout.contains("its limit reads m0/door");
-    wait::until("the status warns", has_warning);
+    cli.retry("gpio rule m0/lamp closed --while 'm0/door off'");
+    wait_for_state(&board.cluster, "m0/lamp", "on");
+    for condition in ["m0/door off", "m0/lamp on"] {
+        assert_contains(
+            &cli.fails(&format!("gpio limit m0/heater --while '{condition}'")),
+            PROBLEM,
+        );
+    }
 
-    board.reload(&config(&broker.url(), &[door("door") + &availability(STATUS)]));
-    wait::until("the warning has ended", || !has_warning());
+    board.cluster.put(0, "devices/m0/heater/limit", "while m0/lamp on");
+    let status = || cli.run("status").stdout;
+    wait::until("the status has the fix", || status().contains("gpio edit door"));
+    wait::until("the limit has tripped", || {
+        cli.run("gpio why m0/heater").stdout.contains("`availability`")
+    });
+    assert_contains(&cli.fails("gpio set m0/heater on"), "`availability`");
+
+    board.reload(&config(&broker.url(), &[door("door") + "max-age = '1h'\n"]));
+    wait::until("the heater may be on", || {
+        broker.publish(DOOR, CLOSED);
+        cli.run("gpio set m0/heater on").stderr.is_empty()
+    });
+    wait::until("the problem has ended", || !status().contains(PROBLEM));
 }
 
 #[test]

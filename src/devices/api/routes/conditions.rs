@@ -63,13 +63,6 @@ fn problem_condition(
             );
             conditions::LIMIT_UNKNOWN.with(details, fix)
         }
-        ControlProblem::LimitOutlivesSender(DeviceName { board, name }) => {
-            let fix = format!(
-                "on {board}, run `sudo solder gpio edit {} --availability TOPIC`, or set `max-age`",
-                shell_word(name)
-            );
-            conditions::RULE_SUSPECT.with(details, fix)
-        }
         ControlProblem::Broken(broken) => {
             let has_named_rules = state.is_some_and(|state| !state.rules.is_empty());
             conditions::AUTOMATION_BROKEN
@@ -108,6 +101,14 @@ fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> 
     let condition = match problem {
         ControlProblem::LimitBroken(MissingInput(input) | MissingBoard(input)) => {
             limit.and_then(|limit| quoted_condition_on(input, limit))
+        }
+        ControlProblem::LimitBroken(Miswired(WiringError::OutlivesSender(switch))) => {
+            return format!(
+                "on {}, run `sudo solder gpio edit {}` with `--availability TOPIC` or `--max-age \
+                 DURATION`",
+                switch.board,
+                shell_word(&switch.name)
+            );
         }
         ControlProblem::LimitBroken(Miswired(_)) => None,
         _ => {

@@ -18,7 +18,6 @@ use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
 use super::{conditions, is_orphan, lookup, lookup_stored, output_key, output_state, requests};
-use crate::suggestions::quote;
 
 /// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -155,15 +154,6 @@ fn note_weak_inputs(conditions: &[RuleCondition], overview: &Overview) {
         // Editing a limit needs unrestricted access, but writing a virtual device does not.
         if state.is_virtual {
             errln!("Note: {device} is virtual, so whoever can write it can affect this limit.");
-        }
-        if state.outlives_sender {
-            errln!(
-                "Warning: {device} keeps its last state if its MQTT sender dies, so this limit \
-                 would not trip.\nOn {}, run `sudo solder gpio edit {} --availability TOPIC`, or \
-                 set `max-age`.",
-                device.board,
-                quote(&device.name)
-            );
         }
     }
 }

@@ -236,6 +236,7 @@ impl Explanation<'_> {
             notes.push(format!("'{}' was requested: {}", wanted.level, wanted.why));
         }
         notes.extend(self.unknown_inputs());
+        notes.extend(self.overview.wiring_errors(self.output).iter().map(ToString::to_string));
         if !self.has_all_boards {
             notes.push(
                 "the store is unavailable, so other boards' readings are not shown".to_owned(),

@@ -101,7 +101,7 @@ impl Controller {
         for name in &changed {
             self.observe_local(now, name, Timing::Late);
         }
-        self.devices.update_provisional() || !changed.is_empty()
+        self.devices.update_caveats(&self.readings) || !changed.is_empty()
     }
 
     /// Applies the limits that read a device between two polls, so that even a short trip cancels a

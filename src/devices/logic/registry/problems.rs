@@ -7,7 +7,7 @@ use crate::cycles::{Cycles, DeviceGraph};
 use crate::wiring::{Inventory, WiringCheck, format_path};
 use crate::{
     Automation, AutomationError, Blocked, Combine, Control, DeviceKind, DeviceName, DeviceState,
-    Form, KeyPart, Level, Limit, NumberRange, Orphan, Priority, Suspicion, WiringError, inputs_of,
+    Form, KeyPart, Level, Limit, NumberRange, Orphan, Priority, Suspicion, WiringError,
 };
 
 /// A problem with the control of an output. In the messages, "it" is the output.
@@ -18,9 +18,6 @@ pub enum ControlProblem {
     /// The rules want the output on, but this condition of its limit is unknown.
     #[display("its limit keeps it off, because the condition '{_0}' is unknown")]
     LimitUnknown(String),
-    /// See `DeviceState::outlives_sender`.
-    #[display("its limit reads {_0}, which keeps its last state if its MQTT sender dies")]
-    LimitOutlivesSender(DeviceName),
     Broken(BrokenAutomation),
     /// Like `Broken`, for the rule with this name.
     #[display("the rule {} {}", _0.escape_debug(), _1.predicate())]
@@ -130,7 +127,7 @@ impl DeviceRegistry {
             None => {}
         }
 
-        problems.extend(self.suspect_key(&state).or_else(|| self.limit_outlives_sender(&state)));
+        problems.extend(self.suspect_key(&state));
         if state.needs_combine() {
             problems.push(ControlProblem::Uncombined);
         }
@@ -202,12 +199,6 @@ impl DeviceRegistry {
             let is_paused = Automation::parse(&part, value).is_ok_and(|it| it.is_paused);
             (!is_paused).then(|| ControlProblem::Suspect(part, Box::new(suspicion)))
         })
-    }
-
-    fn limit_outlives_sender(&self, state: &DeviceState) -> Option<ControlProblem> {
-        let mut inputs = inputs_of(&KeyPart::Limit, state.limit.as_ref()?).into_iter();
-        let switch = inputs.find(|input| self.state(input).is_some_and(|it| it.outlives_sender))?;
-        Some(ControlProblem::LimitOutlivesSender(switch))
     }
 
     fn check_stored_automation(
@@ -317,6 +308,10 @@ impl Inventory for DeviceRegistry {
         // Unlike an output, a sensor has no rules that make its state costly to copy.
         self.kind_of(device).filter(|kind| *kind == DeviceKind::Sensor)?;
         self.state(device)?.number
+    }
+
+    fn outliving_sender(&self, device: &DeviceName) -> Option<DeviceState> {
+        self.state(device).filter(|state| state.outlives_sender)
     }
 
     /// Leaves out paused wires, because pausing a wire breaks its cycle.

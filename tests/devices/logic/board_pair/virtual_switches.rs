@@ -1,6 +1,8 @@
 //! A virtual switch that rules drive is unknown while their inputs are.
 
-use solder_device_logic::controller::Role;
+use std::time::Duration;
+
+use solder_device_logic::controller::{Role, TopicSpec, TopicValue};
 use solder_device_logic::{Level, OutputRules, Report, Trust};
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
@@ -168,4 +170,39 @@ fn fallback_of_version_0_3_reads_as_unknown() {
     pair.wait(secs(2));
     pair.stop(HALL);
     assert_eq!(state_in_old_report(&pair), "unknown");
+}
+
+#[test]
+fn only_rules_rely_on_a_switch_that_outlives_its_mqtt_sender() {
+    for (board, name) in BOARDS {
+        for input in ["hall/water", "hall/wet", "shed/flooded"] {
+            for max_age in [None, Some(secs(3600))] {
+                let mut pair = BoardPair::with_real_timeouts();
+                pair.add(HALL, "water", INPUT);
+                let topic = TopicSpec { name: "water".to_owned(), max_age, availability: None };
+                let water = pair.boards[HALL].devices.get_mut("water").unwrap();
+                water.line = "mqtt water".to_owned();
+                water.topic = Some(topic);
+                pair.add_virtual_switch(HALL, "wet");
+                pair.add_virtual_switch(SHED, "flooded");
+                pair.add(board, "pump", plain_output());
+                pair.add(board, "lamp", plain_output());
+
+                pair.put("hall/wet/wire/hall/water", "follow");
+                pair.put("shed/flooded/rule/wet", "on while hall/wet on");
+                pair.put(&format!("{name}/lamp/rule/wet"), &format!("on while {input} on"));
+                pair.put(&format!("{name}/pump/rule/day"), "on while 06:00 to 22:00");
+                pair.put(&format!("{name}/pump/limit"), &format!("while {input} on"));
+                pair.start_both();
+                pair.with_controller(HALL, |controller, now| {
+                    let value = Ok(TopicValue::Switch(true));
+                    controller.topic_changed(now, "water", value, Duration::ZERO);
+                });
+
+                let case = format!("{name} reads {input}, max-age {max_age:?}");
+                assert!(pair.is_on_after("lamp", secs(5)), "{case}");
+                assert_eq!(pair.on_count("pump"), u64::from(max_age.is_some()), "{case}");
+            }
+        }
+    }
 }

@@ -138,7 +138,8 @@ pub(super) fn device_schema() -> Value {
             .doc("The device is unknown, and its board is not subscribed to its MQTT topic."),
         "outlives_sender": boolean().doc(
             "The switch reads an MQTT topic without `availability` or `max-age`, so it keeps its \
-             state after its sender has died."
+             state after its sender has died. The same holds for a virtual switch whose rules read \
+             it. A limit that reads either of them trips."
         ),
         "throttled": boolean()
             .doc("The device changes so often that its reports or wires are delayed."),

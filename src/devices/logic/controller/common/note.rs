@@ -16,6 +16,8 @@ pub(crate) enum Note {
     UnknownInput(DeviceName),
     #[display("{_0} is out of date")]
     StaleInput(DeviceName),
+    #[display("{_0} depends on an MQTT topic without `availability` or `max-age`")]
+    OutlivesSender(DeviceName),
     #[display("{device} is {level}")]
     WrongLevel { device: DeviceName, level: Level },
     #[display("{_0} is too high")]

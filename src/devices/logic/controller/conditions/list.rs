@@ -128,6 +128,13 @@ impl ConditionList {
         }
     }
 
+    /// Tells whether one of the devices outlives its MQTT sender. Switches in a cycle would pass
+    /// that on to each other forever, so they do not count.
+    pub(crate) fn outlives_sender(&self, inputs: &Readings) -> bool {
+        let states = self.states.iter().filter(|state| !state.closes_cycle);
+        states.filter_map(|state| state.condition.subject()).any(|it| inputs.outlives_sender(it))
+    }
+
     pub(crate) fn evaluate(
         &mut self,
         inputs: &Readings,
@@ -361,6 +368,9 @@ impl ConditionState {
         timer: &mut Deadlines,
     ) -> Result<bool, Note> {
         match &self.condition.test {
+            Test::Level { device, .. } if !owner.is_rule() && inputs.outlives_sender(device) => {
+                Err(Note::OutlivesSender(device.clone()))
+            }
             Test::Level { device, is_on } => {
                 match inputs.reading(device).filter(|_| self.trust.is_known()) {
                     Some(Reading::Level(level)) => Ok(level.is_on() == *is_on),

@@ -58,6 +58,8 @@ pub(crate) struct Value {
     pub(crate) switch_trust: Trust,
     /// A virtual switch is off only because a `for` has begun again.
     pub(crate) is_provisional: bool,
+    /// See `Report::outlives_sender`.
+    pub(crate) outlives_sender: bool,
     pub(crate) presses: PressCounts,
     /// The hysteresis that a virtual number defines.
     pub(crate) gap: Option<Number>,
@@ -83,6 +85,7 @@ impl Value {
         reading: Reading::Unknown,
         switch_trust: Trust::Current,
         is_provisional: false,
+        outlives_sender: false,
         presses: PressCounts { all: 0, live: 0 },
         gap: None,
     };
@@ -125,6 +128,7 @@ impl Readings {
                 switch_trust: report.trust.min(Trust::Unknown),
                 is_provisional: report.device.is_virtual
                     && report.control.as_ref().is_some_and(|control| control.provisional),
+                outlives_sender: report.outlives_sender(),
                 presses: PressCounts {
                     all: report.presses,
                     live: counted.live + u64::from(is_pressed),
@@ -160,6 +164,10 @@ impl Readings {
 
     pub(super) fn is_provisional(&self, device: &DeviceName) -> bool {
         self.values.get(device).is_some_and(|value| value.is_provisional)
+    }
+
+    pub(crate) fn outlives_sender(&self, device: &DeviceName) -> bool {
+        self.values.get(device).is_some_and(|value| value.outlives_sender)
     }
 
     pub(super) fn presses(&self, device: &DeviceName) -> PressCounts {

@@ -260,6 +260,7 @@ impl Device {
             reading: self.reading()?,
             switch_trust: self.status.trust,
             is_provisional: self.status.is_provisional,
+            outlives_sender: self.status.input_outlives_sender || self.topic_outlives_sender(),
             presses: PressCounts { all: self.status.presses, live: self.status.presses },
             gap: self.number.as_ref().map(|number| number.range().gap),
         })

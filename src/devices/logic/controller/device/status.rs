@@ -30,6 +30,8 @@ pub(super) struct DeviceStatus {
     pub(super) trust: Trust,
     /// See `virtual_switch`.
     pub(super) is_provisional: bool,
+    /// See `virtual_switch`.
+    pub(super) input_outlives_sender: bool,
     pub(super) measurement: Option<String>,
     pub(super) since: Duration,
     pub(super) by: String,
@@ -173,6 +175,7 @@ impl Device {
             uncertain: self.is_uncertain(),
             trust: self.published_trust(),
             timed: self.spec.is_virtual() && self.output.as_ref().is_some_and(Output::has_deadline),
+            input_outlives_sender: status.input_outlives_sender,
             device: self.to_listed(),
             presses: status.presses,
             late: self.input.late_reports(),
@@ -220,6 +223,7 @@ impl Device {
 
         let is_same = report.state == self.state()
             && report.uncertain == self.is_uncertain()
+            && report.input_outlives_sender == self.status.input_outlives_sender
             && report.trust == self.published_trust();
         let is_true = is_same
             || self.is_close_enough(&report, cache.consumers(), link)

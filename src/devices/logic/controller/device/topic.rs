@@ -329,6 +329,12 @@ impl Device {
         }
     }
 
+    /// See `Report::outlives_sender`.
+    pub(super) fn topic_outlives_sender(&self) -> bool {
+        let topic = self.spec.topic.as_ref();
+        topic.is_some_and(|topic| topic.max_age.is_none() && topic.availability.is_none())
+    }
+
     pub(super) fn switch_max_age_ms(&self) -> Option<u64> {
         let max_age = self.topic.as_ref().filter(|_| self.is_input())?.spec.max_age?;
         Some(u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX))

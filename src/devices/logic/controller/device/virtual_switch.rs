@@ -9,6 +9,9 @@
 //! ever sees a fallback as a known level. The same holds for a *provisional* "off", which a switch
 //! has while a `for` is counting again. An alarm that reads the switch takes it for no all-clear.
 //!
+//! A limit does not rely on an MQTT switch that outlives its sender. So it does not rely on a virtual
+//! switch whose rules read that switch either.
+//!
 //! Two switches may have conditions on each other. Neither then becomes unknown because of the
 //! other. A switch that becomes known again does not count as pressed.
 
@@ -21,6 +24,7 @@ use super::Device;
 use super::collection::Devices;
 use crate::controller::cluster::Consumers;
 use crate::controller::common::Urgency;
+use crate::controller::conditions::Readings;
 use crate::controller::output::Output;
 use crate::cycles::DeviceGraph;
 use crate::{DeviceName, Trust};
@@ -59,6 +63,24 @@ impl Device {
             output.is_provisional() || (previous && !self.is_settled(output));
         self.status.is_provisional != previous
     }
+
+    /// Returns whether that has changed.
+    fn update_input_outlives_sender(&mut self, readings: &Readings) -> bool {
+        let Some(output) = self.output.as_ref().filter(|_| self.spec.is_virtual()) else {
+            return false;
+        };
+
+        let outlives = output.rules().iter().any(|(part, rule)| {
+            part.input().is_some_and(|input| readings.outlives_sender(input))
+                || rule.conditions().outlives_sender(readings)
+        });
+        let has_changed =
+            mem::replace(&mut self.status.input_outlives_sender, outlives) != outlives;
+        if has_changed {
+            self.mark_changed(Urgency::Control);
+        }
+        has_changed
+    }
 }
 
 impl Devices {
@@ -80,11 +102,13 @@ impl Devices {
         changed
     }
 
-    /// Returns whether any virtual switch has become provisional, or has ceased to be.
-    pub(crate) fn update_provisional(&mut self) -> bool {
+    /// Returns whether any virtual switch has begun or ceased to be provisional, or to outlive an
+    /// MQTT sender.
+    pub(crate) fn update_caveats(&mut self, readings: &Readings) -> bool {
         let mut has_changed = false;
         for (_, device, _) in self.visit() {
             has_changed |= device.update_provisional();
+            has_changed |= device.update_input_outlives_sender(readings);
         }
         has_changed
     }

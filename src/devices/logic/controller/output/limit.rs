@@ -55,11 +55,11 @@ impl LimitState {
             };
         };
 
-        // A reading explains nothing if another device is unknown, or if only a time is missing.
+        // A reading explains nothing if a device cannot be trusted, or if only a time is missing.
         let is_current = condition.devices().all(|device| inputs.trust(device) == Trust::Current);
-        let device = condition
-            .subject()
-            .filter(|_| is_current && !matches!(note, Note::NotLongEnough { .. }));
+        let is_about_reading =
+            !matches!(note, Note::NotLongEnough { .. } | Note::OutlivesSender(_));
+        let device = condition.subject().filter(|_| is_current && is_about_reading);
         let state = match device.and_then(|device| Some((device, inputs.reading(device)?))) {
             Some((device, reading)) => format!("{device} is {reading}"),
             None => note.to_string(),
