@@ -1,6 +1,8 @@
 //! An oversized or invalid key affects only its own device or service, and `solder status` names
 //! it.
 
+use serde_json::json;
+use test_support::client::b64;
 use test_support::{assert_contains, wait};
 
 use super::fixture::server::{DeviceServer, NOON};
@@ -153,6 +155,48 @@ fn a_put_to_the_state_of_a_device_is_rejected() {
     assert!(txn("put devices/hall/lamp on\nput solder/mirror/x y").is_success());
     board.cli.ok("put devices/hall/printer on");
     board.cli.ok("put devices/attic/lamp on");
+}
+
+#[test]
+fn a_put_of_an_invalid_command_is_rejected() {
+    let target = "[devices.target]\nvirtual = true\nmin = 5\nmax = 30\nunit = '°C'\n";
+    let board = DeviceServer::start("hall", &(config("lamp") + target), NOON);
+    board.cli.ok("gpio set hall/lamp on");
+
+    for (name, command, error) in [
+        ("lamp", "of", "Use on, off, 40%"),
+        ("lamp", "value=off", "Use on, off, 40%"),
+        ("lamp", "", "Use on, off, 40%"),
+        ("lamp", "21.5", "Use on, off, 40%"),
+        ("lamp", "off for ever", "ever"),
+        ("GPIO5", "of", "Use on, off, 40%"),
+        ("target", "off", "5 to 30 °C"),
+        ("target", "31", "5 to 30 °C"),
+    ] {
+        let key = format!("devices/hall/{name}/set");
+        assert_contains(&board.cli.fails(["put", &key, command]), error);
+        assert_eq!(board.http("PUT", &format!("/kv/{key}"), command).status, 400);
+
+        let put = json!({"key": b64(key.as_bytes()), "value": b64(command.as_bytes())});
+        let nested = json!({"success": [{"request_txn": {"failure": [{"request_put": put}]}}]});
+        assert_contains(board.http("POST", "/v3/kv/txn", &nested.to_string()).text(), error);
+    }
+    assert_eq!(board.cli.ok("gpio get hall/lamp"), "on\n");
+
+    for (name, command, state) in [
+        ("lamp", " \"OFF\"\r\n", "off"),
+        ("lamp", "1", "on"),
+        ("target", "21,5 °C\n", "21.5 °C"),
+        ("target", "+6", "6 °C"),
+    ] {
+        put(&board, &format!("devices/hall/{name}/set"), command);
+        board.wait_for_state(&format!("hall/{name}"), state);
+    }
+    board.cli.ok("put devices/hall/lamp/set --ignore-value");
+
+    // These are keys of other programs.
+    board.cli.ok("put devices/hall/printer/set A4");
+    board.cli.ok("put devices/attic/lamp/set A4");
 }
 
 #[test]

@@ -175,8 +175,9 @@ fn a_reload_keeps_a_set_point_that_is_still_in_range() {
     board.reload(&DEVICES.replace("max = 30", "max = 22"));
     assert_contains(&board.cli.fails("gpio get m0/target"), "outside its range");
 
-    // A value that was rejected must not apply once the range includes it.
-    board.cli.ok("put devices/m0/damp/set 150");
+    // A value that was rejected must not apply once the range includes it. Only a mirror can store it.
+    assert_contains(&board.cli.fails("put devices/m0/damp/set 150"), "0 to 100");
+    board.cli.clone().stdin("\nput devices/m0/damp/set 150\nput solder/mirror/x y\n\n\n").ok("txn");
     wait::until("the board responds", || {
         !read_key(&board.cluster, "devices/m0/damp/reason").is_empty()
     });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use solder_base::input::{self, DurationError};
 
 use super::action::excerpt;
-use super::{Action, ActionError, DeviceState, KeyPart, Level, Number};
+use super::{Action, ActionError, DeviceState, KeyPart, Level, ListedDevice, Number};
 
 /// How long `press` holds a button by default.
 const PRESS_DEFAULT: Duration = Duration::from_millis(200);
@@ -38,6 +38,11 @@ pub enum ParseCommandError {
     UnknownWord(ActionError),
     #[error(transparent)]
     Action(#[from] ActionError),
+    #[error(
+        "{excerpt:?} is not a valid command. Use on, off, 40%, on for 10min, off keep, auto, \
+         toggle or pulse"
+    )]
+    UnknownCommand { excerpt: String },
     #[error(transparent)]
     PressDuration(#[from] DurationError),
     #[error("{excerpt:?} is not a valid value. This device takes only a number from {range}")]
@@ -145,6 +150,27 @@ impl StoredCommand {
         match StoredCommand::parse(raw)? {
             StoredCommand::Number(_) => Err(ActionError::InvalidLevel { excerpt }.into()),
             command => Ok(command),
+        }
+    }
+
+    /// Checks that the board of this device can read `raw` in the key `set`.
+    pub fn check(raw: &str, device: &ListedDevice) -> Result<(), ParseCommandError> {
+        let excerpt = excerpt(input::unquote(raw));
+        if let Some(range) = device.number {
+            let value = Number::parse_with_unit(raw, &device.unit);
+            if value.is_some_and(|value| range.check(value).is_ok()) {
+                return Ok(());
+            }
+            let range = range.describe(&device.unit);
+            return Err(ParseCommandError::NotANumber { excerpt, range });
+        }
+
+        match StoredCommand::parse(raw) {
+            Ok(StoredCommand::Number(_)) | Err(ActionError::InvalidLevel { .. }) => {
+                Err(ParseCommandError::UnknownCommand { excerpt })
+            }
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Checks and proposes a client's write to the keys of devices. At any depth of a transaction:
 //!
 //! - A limit with a lease is rejected.
-//! - A put to the key with a device's state is rejected, because its board would revert it.
+//! - A put to the key with a device's state is rejected, and so is an invalid command. See
+//!   `mistakes`.
 //! - A new rule for a board that has too many is rejected. See `rule_limit`.
 //! - A command (a put to a device's key `set`) records its client. See `command_author`.
 //! - A command for the safe level gets through although the store is full, or this board is cut
@@ -13,11 +14,11 @@ use solder_api::{Api, CheckedWrite};
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Command, KeyRange, Outcome, PutRequest, TxnOp, TxnRequest};
 use solder_cluster::member::Applied;
-use solder_device_logic::{BoardList, DeviceName, KeyPart};
+use solder_device_logic::{DeviceName, KeyPart};
 
-use super::command_author;
 use super::permissions::{COMMAND_BYTES_MAX, client_name};
 use super::rule_limit::RuleLimit;
+use super::{command_author, mistakes};
 #[cfg(feature = "gpio")]
 use crate::api::routes::propose_commands;
 
@@ -26,6 +27,8 @@ use crate::api::routes::propose_commands;
 pub(crate) struct DeviceWrites {
     /// The commands in all branches. Their meaning depends on the kind of device.
     pub(crate) commands: Vec<(DeviceName, String)>,
+    /// Those of `commands` that do not keep the key's value.
+    new_commands: Vec<(DeviceName, String)>,
     /// The store decides whether the commands apply, because of a comparison or a lease.
     pub(crate) is_conditional: bool,
     /// The write does more than command devices and read single keys of devices.
@@ -63,6 +66,9 @@ impl DeviceWrites {
         match DeviceName::from_key(&put.key) {
             Some((device, KeyPart::Set)) => {
                 let command = String::from_utf8_lossy(&put.value).into_owned();
+                if !put.ignore_value {
+                    self.new_commands.push((device.clone(), command.clone()));
+                }
                 self.commands.push((device, command));
                 self.is_conditional |= is_leased;
             }
@@ -120,8 +126,9 @@ pub(super) async fn check_and_propose(
     }
 
     // A mirror from a cluster with the same names must still copy its other keys.
-    if !writes.states.is_empty() && !writes.is_from_mirror {
-        reject_reported_states(api, &writes.states).await?;
+    if !writes.is_from_mirror {
+        mistakes::reject_states(api, &writes.states).await?;
+        mistakes::reject_invalid_commands(api, &writes.new_commands).await?;
     }
     let _permit = if writes.has_automation {
         api.check_command(&write)?;
@@ -134,27 +141,6 @@ pub(super) async fn check_and_propose(
         return api.propose(write).await;
     }
     write_commands(api, caller, write, &writes).await
-}
-
-/// Fails if a member reports one of these devices. Other programs may keep their own keys under
-/// `devices/`, as they can in etcd.
-async fn reject_reported_states(api: &Api, devices: &[DeviceName]) -> ApiResult {
-    let members = api.member.membership().names_by_id();
-    for device in devices.iter().filter(|it| members.values().any(|name| *name == it.board)) {
-        let (rows, _) =
-            api.member.read_local(KeyRange::single(BoardList::key(&device.board))).await?;
-        let list = rows.first().and_then(|row| BoardList::parse(&row.value));
-        let listed = list.filter(|list| !list.member.is_empty()).and_then(|list| list.devices);
-
-        if listed.is_some_and(|listed| listed.contains_key(&device.name)) {
-            let reason = format!(
-                "devices/{device} is the state that its board reports. To change an output or a \
-                 set point, write to devices/{device}/set, or run `solder gpio set`"
-            );
-            return Err(ApiError::new(Code::InvalidArgument, reason));
-        }
-    }
-    Ok(())
 }
 
 /// A put is proposed as a transaction, and so has the outcome of a transaction.
