@@ -1,4 +1,7 @@
-//! The status, the device list and limits agree on whether a board is offline.
+//! The status, the device list, `/kv` and limits agree on whether a board is offline.
+
+use test_support::Cluster;
+use test_support::http::{Connection, Response};
 
 use super::fixture::{
     input_config, output_config, read_key, restart_with_config, start_cluster, wait_for_state,
@@ -33,4 +36,58 @@ fn values_of_a_dead_board_count_nowhere_although_its_keys_remain() {
     cluster.spawn(1);
     cli.wait_for("gpio set m0/pump on", |reply| reply.contains("on"));
     wait_for_state(&cluster, "m0/pump", "on");
+}
+
+/// Returns a cluster whose board `m1` has a lamp that is on. Its keys have the real TTL.
+fn start_with_lamp() -> Cluster {
+    let mut cluster = start_cluster(3, "gpio = 'simulated'");
+    cluster.server_mut(1).use_real_time();
+    let config = format!("gpio = 'simulated'\n{}", output_config("lamp", 17));
+    restart_with_config(&mut cluster, 1, &config);
+
+    wait_for_state(&cluster, "m1/lamp", "off");
+    cluster.cli(1).ok("gpio set m1/lamp on");
+    cluster.cli(0).wait_for("gpio get m1/lamp", |state| state == "on\n");
+    cluster
+}
+
+fn get(cluster: &Cluster, path: &str) -> Response {
+    Connection::open(cluster.address(0)).unwrap().send("GET", path, &[], b"")
+}
+
+fn watch_lamp(cluster: &Cluster) -> Connection {
+    let mut watch = Connection::open(cluster.address(0)).unwrap();
+    watch.request("GET", "/kv/devices/m1/lamp?watch&now", &[], b"");
+    watch
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_last_level_of_an_offline_board_is_not_returned_as_current() {
+    let mut cluster = start_with_lamp();
+    let cli = cluster.cli(0);
+    let mut open_watch = watch_lamp(&cluster);
+    open_watch.read_until(r#""value":"on""#);
+
+    cluster.pause(1);
+    cli.wait_for("gpio list", |list| list.contains("m1 is offline"));
+
+    let output = cli.run("gpio get m1/lamp -w json");
+    assert!(!output.is_success() && output.stdout.contains(r#""health":"away""#), "{output:?}");
+
+    assert_eq!(get(&cluster, "/kv/devices/m1/lamp").status, 404);
+    let listing = get(&cluster, "/kv/devices/m1/?prefix");
+    assert!(listing.text().contains("lamp/set") && !listing.text().contains("lamp/info"));
+    watch_lamp(&cluster).read_until("event: delete");
+    open_watch.read_until("event: delete");
+    assert_eq!(cluster.value(0, "devices/m1/lamp").as_deref(), Some("on"));
+
+    cluster.resume(1);
+    open_watch.read_until(r#""value":"on""#);
+
+    // A board that is cut off knows no current level.
+    cluster.kill(1);
+    cluster.kill(2);
+    open_watch.read_until("event: delete");
+    watch_lamp(&cluster).read_until("event: delete");
 }

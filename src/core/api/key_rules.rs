@@ -8,8 +8,9 @@ use std::rc::Rc;
 
 use futures_lite::future::ready;
 use solder_base::signal::Boxed;
-use solder_base::types::{Bytes, Command, Error, KeyRange, PutRequest, TxnOp, TxnRequest};
+use solder_base::types::{Bytes, Command, Error, KeyRange, NodeId, PutRequest, TxnOp, TxnRequest};
 use solder_client::rpc::WireEnds;
+use solder_cluster::access::TokenGrant;
 use solder_cluster::auth::{Need, Rights};
 use solder_cluster::member::Applied;
 use solder_http::Exchange;
@@ -33,6 +34,12 @@ pub trait KeyRules {
         key
     }
 
+    /// Returns the board whose current state is in this key. The value is out of date while that
+    /// board is offline.
+    fn reporter_of(&self, _key: &[u8]) -> Option<String> {
+        None
+    }
+
     /// Tells whether `check_reserved` rejects every write to this key.
     fn is_reserved(&self, key: &KeyRange) -> bool;
 
@@ -44,6 +51,16 @@ pub trait KeyRules {
         client: &'a str,
         need: &'a Need,
     ) -> Boxed<'a, ApiResult>;
+
+    /// Fails if a limited token may not have these needs, although its rights cover them.
+    fn check_token<'a>(
+        &self,
+        _: &'a Api,
+        _: &'a TokenGrant,
+        _: &'a [Need],
+    ) -> Boxed<'a, ApiResult> {
+        Box::pin(ready(Ok(())))
+    }
 
     /// Fails if a token with the right to switch devices may not have these needs.
     fn check_switching<'a>(
@@ -82,7 +99,12 @@ pub trait KeyRules {
         rights: &'a Rights,
     ) -> Boxed<'a, ApiResult>;
 
-    /// Withdraws what access tokens that are no longer valid have left waiting.
+    /// Runs before a client removes a member. It cannot prevent that.
+    fn prepare_removal<'a>(&self, _: &'a Api, _: NodeId) -> Boxed<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Withdraws what ends with the access tokens that are no longer valid.
     fn withdraw_revoked<'a>(&self, _: &'a Api) -> Boxed<'a, Result<(), Error>> {
         Box::pin(ready(Ok(())))
     }

@@ -23,7 +23,7 @@
 use std::ops::Deref;
 
 use solder_base::types::{Command, Error, Outcome, ReservePurpose, TxnOp, TxnOutcome, TxnRequest};
-use solder_cluster::member::{Applied, Authority, Member, RunningMember};
+use solder_cluster::member::{Applied, Authority, Cluster, Member, RunningMember};
 use solder_mvcc::store;
 
 use super::auth::Caller;
@@ -71,6 +71,10 @@ impl ClientMember {
     /// Returns a separate handle, which is not authorized.
     pub(super) fn for_next_client(&self) -> ClientMember {
         ClientMember::new(&self.0)
+    }
+
+    pub(crate) fn cluster(&self) -> Cluster {
+        Cluster::new(&self.0)
     }
 
     pub(crate) fn set_authority(&self, authority: Authority) {

@@ -78,7 +78,7 @@ impl ClusterFacts {
         ClusterFacts {
             is_current: cluster.is_current(),
             members: cluster.named_members(),
-            offline: offline_members(cluster),
+            offline: cluster.offline_members(),
             alarm: cluster.alarm(),
         }
     }
@@ -88,14 +88,9 @@ impl ClusterFacts {
         let cut_off_changed = cluster.wait_current(!self.is_current);
         let members_changed = cluster.members_changed(&self.members);
         let alarm_changed = cluster.alarm_changed(self.alarm);
-        let offline_changed = cluster.wait_on_ticks(|| offline_members(cluster) != self.offline);
+        let offline_changed = cluster.wait_on_ticks(|| cluster.offline_members() != self.offline);
         or(or(cut_off_changed, members_changed), or(alarm_changed, offline_changed)).await;
     }
-}
-
-/// A board's devices outlast a short absence, so that a Wi-Fi gap does not make commands fail.
-fn offline_members(cluster: &Cluster) -> BTreeSet<NodeId> {
-    cluster.absent_for(cluster.liveness_times().grace)
 }
 
 /// A reason to update the cached registry.
@@ -303,7 +298,7 @@ impl View {
         registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
         registry.set_cut_off(!is_current);
         registry
-            .set_offline(offline_members(self.cluster()).iter().map(NodeId::to_string).collect());
+            .set_offline(self.cluster().offline_members().iter().map(NodeId::to_string).collect());
         registry.set_alarm(self.0.cluster.alarm());
     }
 

@@ -14,6 +14,8 @@
 //! - `DELETE /kv/a` deletes the key and returns `{"deleted":1}`, or returns 404 if there was none.
 //! - `DELETE /kv/a/?prefix` deletes all keys with this prefix, and returns their number.
 //!
+//! A read of current values omits the reports of offline boards (see `stale_keys`).
+//!
 //! With `ttl`, the key gets its own lease. The lease of a replaced value expires later and deletes
 //! nothing.
 //!
@@ -43,6 +45,7 @@ use crate::codec::text::{self, NO_SNIFF, SANDBOX, bad_request, text_head};
 use crate::codec::{ApiError, ApiResult, Code, HandlerResult, query, status};
 use crate::rest::listing;
 use crate::rest::precondition::{Precondition, etag, matches_etag};
+use crate::rest::stale_keys::StaleKeys;
 use crate::rest::watch::{self, Start};
 
 const VALUE_TYPE: &str = "application/octet-stream";
@@ -110,6 +113,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
 }
 
 async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let stale = StaleKeys::read(api, &range).await;
     let request = RangeRequest { range, ..RangeRequest::default() };
     store::check_range(&request)?;
     let serializable = false;
@@ -121,6 +125,10 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
     let Some(row) = slice.rows.iter().next() else {
         return key_not_found(exchange).await;
     };
+    if stale.contains(&row) {
+        let text = b"the key has no current value, because its board is offline\n";
+        return Ok(exchange.reply(text_head(status::NOT_FOUND), text).await?);
+    }
 
     let tag = etag(row.rev.main);
     let headers = &[("ETag", tag.as_str()), EXPOSE_ETAG, NO_SNIFF, SANDBOX];

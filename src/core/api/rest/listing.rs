@@ -9,6 +9,7 @@ use solder_mvcc::store::RecordRef;
 use crate::codec::text::{NO_SNIFF, SANDBOX};
 use crate::codec::{HandlerError, HandlerResult, status};
 use crate::rest::ndjson;
+use crate::rest::stale_keys::StaleKeys;
 use crate::{Api, LARGE_VALUE_BYTES};
 
 /// The number of bytes to buffer before sending.
@@ -38,11 +39,12 @@ pub(super) async fn send_lines(
     range: KeyRange,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
+    let stale = StaleKeys::read(api, &range).await;
     let request = RangeRequest { range, ..RangeRequest::default() };
     let serializable = false;
     let reader = api.member.range(request, serializable).await?;
 
-    let rest = match LINES.send_rows(reader, exchange).await {
+    let rest = match LINES.send_rows(reader, &stale, exchange).await {
         Ok(rest) => rest,
         Err(_) if exchange.has_responded() => return Err(HandlerError::Closed),
         Err(error) => return Err(error),
@@ -57,11 +59,12 @@ pub(super) async fn send_lines(
 }
 
 impl ListingFormat {
-    /// Sends the rows of `reader`, except for the last ones, whose text it returns. The exchange
-    /// still holds the memory share for that text.
+    /// Sends the current rows of `reader`, except for the last ones, whose text it returns. The
+    /// exchange still holds the memory share for that text.
     pub(super) async fn send_rows(
         &self,
         mut reader: RangeReader,
+        stale: &StaleKeys<'_>,
         exchange: &mut Exchange<'_>,
     ) -> HandlerResult<Vec<u8>> {
         let mut out = Vec::new();
@@ -73,7 +76,7 @@ impl ListingFormat {
             let slice = reader.next().await?;
             exchange.hold_memory(reader.take_share());
 
-            for row in slice.rows.iter() {
+            for row in slice.rows.iter().filter(|row| !stale.contains(row)) {
                 out.extend_from_slice(self.prefix);
                 if row.value.len() < LARGE_VALUE_BYTES {
                     ndjson::write(&row, &mut out);

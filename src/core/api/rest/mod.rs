@@ -8,4 +8,5 @@ mod listing;
 mod ndjson;
 pub(super) mod openapi;
 mod precondition;
+mod stale_keys;
 mod watch;

@@ -10,6 +10,9 @@
 //! `now` ignores that header. Only the current values are right whatever has happened in between,
 //! such as a restore that kept the history.
 //!
+//! `now` also sends the current values again when a board whose reports it watches goes offline or
+//! comes back. See `stale_keys`.
+//!
 //! A client that has seen the put that a key still has at the compacted revision has missed
 //! nothing, so its watch continues from there. It is not enough that the put is *older* than the
 //! client's position, because a restore brings back old puts. Nothing proves that an absent key or
@@ -19,8 +22,10 @@
 //! connection open and the client's position valid. For a single key that exists, the id is its
 //! ETag, which outlasts every compaction. Otherwise it is the current revision.
 
+use futures_lite::future::or;
+use solder_base::signal::returning;
 use solder_base::types::{Error, KeyRange, RangeRequest, Revision, limits};
-use solder_cluster::member::{WatchId, WatchRequest, WatchUpdate};
+use solder_cluster::member::{WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
 use solder_http::Exchange;
 
 use crate::Api;
@@ -28,6 +33,7 @@ use crate::calls::next_while_connected;
 use crate::codec::query::Query;
 use crate::codec::text::bad_request;
 use crate::codec::{ApiError, ApiResult, HandlerError, HandlerResult, event_stream};
+use crate::rest::stale_keys::StaleKeys;
 use crate::rest::{current_values, events};
 
 /// In a read, this stands for the newest revision.
@@ -86,7 +92,7 @@ pub(super) async fn serve(
     api.member.wait_replayed().await;
     check_watch(api, &range)?;
 
-    let watch = KeyWatch { api, range, start };
+    let mut watch = KeyWatch { api, range, start, stale: StaleKeys::default() };
     match watch.run(exchange).await {
         Ok(()) => {}
         // When the client reconnects, it gets a lasting error as an HTTP status.
@@ -116,11 +122,13 @@ struct KeyWatch<'a> {
     api: &'a Api,
     range: KeyRange,
     start: Start,
+    /// The keys that the last current values have omitted.
+    stale: StaleKeys<'a>,
 }
 
 impl KeyWatch<'_> {
     /// Starts the response, and sends events until the client disconnects or misses a change.
-    async fn run(&self, exchange: &mut Exchange<'_>) -> HandlerResult {
+    async fn run(&mut self, exchange: &mut Exchange<'_>) -> HandlerResult {
         // A change that the client makes once it has the head must not precede the watch.
         let next_change = self.api.member.header().revision.next();
         let mut stream = self.api.member.watch_stream();
@@ -136,8 +144,7 @@ impl KeyWatch<'_> {
 
         // The revision of the last change that the client has seen.
         let mut seen = Revision(first.0 - 1);
-        while let Some(next) = next_while_connected(&mut stream, exchange).await {
-            let mut message = next?;
+        while let Some(mut message) = self.next_message(&mut stream, exchange).await? {
             match &message.payload {
                 WatchUpdate::Events(changes) | WatchUpdate::Fragment(changes) => {
                     seen = changes.last().map_or(seen, |change| change.record.rev.main);
@@ -160,6 +167,29 @@ impl KeyWatch<'_> {
         Ok(())
     }
 
+    /// Returns `None` if the client has disconnected.
+    async fn next_message(
+        &mut self,
+        stream: &mut WatchStream,
+        exchange: &mut Exchange<'_>,
+    ) -> HandlerResult<Option<WatchMessage>> {
+        loop {
+            let message = async { Some(next_while_connected(stream, exchange).await) };
+            if let Some(message) = or(returning(self.stale.expired(), None), message).await {
+                return Ok(message.transpose()?);
+            }
+
+            let stale = Box::pin(StaleKeys::read(self.api, &self.range)).await;
+            if stale.differs_from(&self.stale) {
+                *stream = self.api.member.watch_stream();
+                let revision = self.send_current_values(exchange).await?;
+                stream.create(WatchId(0), self.request(revision.next()))?;
+            } else {
+                self.stale = stale;
+            }
+        }
+    }
+
     fn request(&self, start: Revision) -> WatchRequest {
         WatchRequest {
             range: self.range.clone(),
@@ -169,14 +199,20 @@ impl KeyWatch<'_> {
         }
     }
 
-    async fn send_current_values(&self, exchange: &mut Exchange<'_>) -> HandlerResult<Revision> {
-        Box::pin(current_values::send(self.api, &self.range, exchange)).await
+    async fn send_current_values(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+    ) -> HandlerResult<Revision> {
+        let (revision, stale) =
+            Box::pin(current_values::send(self.api, &self.range, exchange)).await?;
+        self.stale = stale;
+        Ok(revision)
     }
 
     /// Handles the loss of the history before `compacted`. Returns a revision up to which the
     /// client is up to date, or `None` if it may have missed a change.
     async fn recover(
-        &self,
+        &mut self,
         seen: Revision,
         compacted: Revision,
         exchange: &mut Exchange<'_>,

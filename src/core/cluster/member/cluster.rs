@@ -265,6 +265,12 @@ impl Cluster {
         self.member.absent_for(duration)
     }
 
+    /// The members whose devices count as offline. They outlast a short absence, so that a Wi-Fi
+    /// gap does not make commands fail.
+    pub fn offline_members(&self) -> BTreeSet<NodeId> {
+        self.absent_for(self.liveness_times().grace)
+    }
+
     pub async fn refresh_absences(&self) -> bool {
         self.member.refresh_absences().await
     }
@@ -436,6 +442,15 @@ impl Cluster {
         let applied =
             self.member.engine.propose_from_reserve(request, purpose, Authority::Board).await?;
         Ok(Committed::from_outcome(applied.outcome))
+    }
+
+    /// All leases that this member knows.
+    pub fn lease_ids(&self) -> Vec<LeaseId> {
+        self.member.engine.leases().ids()
+    }
+
+    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<(), Error> {
+        self.member.leases().revoke(lease).await
     }
 
     /// Asks the leader whether a lease has at least a second left.

@@ -2,6 +2,7 @@
 //! because other boards of the cluster may have devices.
 
 mod command_author;
+mod mistakes;
 pub(super) mod permissions;
 mod rule_limit;
 pub(super) mod writes;
@@ -14,7 +15,7 @@ use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::WireEnds;
 use solder_cluster::auth::{Need, Rights};
 use solder_cluster::member::Applied;
-use solder_device_logic::{DEVICES, protected_from_write};
+use solder_device_logic::{DEVICES, DeviceName, KeyPart, protected_from_write};
 #[cfg(feature = "gpio")]
 use {
     super::routes,
@@ -46,6 +47,11 @@ impl KeyRules for DeviceKeyRules {
 
     fn governing_key(&self, key: Bytes) -> Bytes {
         permissions::governing_key(key)
+    }
+
+    fn reporter_of(&self, key: &[u8]) -> Option<String> {
+        let (device, part) = DeviceName::from_key(key)?;
+        matches!(part, KeyPart::State | KeyPart::Info).then_some(device.board)
     }
 
     fn is_reserved(&self, key: &KeyRange) -> bool {

@@ -38,12 +38,17 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
             .with_code(ErrorCode::NotFound));
     };
 
-    // Text is only the bare state, so it needs the exit status to show a problem. JSON has the
-    // field `health`, and released scripts rely on status 0 when they read that field.
+    // Text is only the bare state, which must not be printed unless it is current.
     if session.style.format != Format::Json {
         require_current_state(&device, state)?;
     }
-    session.printer().print(&DeviceReport::new(&device, state))
+    session.printer().print(&DeviceReport::new(&device, state))?;
+    require_online(&device, state)
+}
+
+/// Fails if `state` is only the last known state, so that a script does not take it for current.
+pub(super) fn require_online(device: &DeviceName, state: &DeviceState) -> CliResult {
+    if state.health == Health::Offline { require_current_state(device, state) } else { Ok(()) }
 }
 
 fn require_current_state(device: &DeviceName, state: &DeviceState) -> CliResult {
