@@ -110,7 +110,7 @@ pub use self::state::{DeviceState, Health, Label, PendingLevel};
 pub use self::sun::{Location, LocationError, SunEvent};
 pub use self::suspicion::{AmbiguousWindow, Suspicion};
 pub use self::threshold::Threshold;
-pub use self::token_client::{client_of_token, token_of_client};
+pub use self::token_client::{client_of_token, is_token_lease, lease_of_token, token_of_client};
 pub use self::trust::Trust;
 pub use self::wire::{Gesture, IfUnknown, Trigger, Wire};
 pub use self::wiring::WiringError;

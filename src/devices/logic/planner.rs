@@ -5,8 +5,9 @@
 //!   longer what the checks saw.
 //! - An edit that changes nothing writes nothing.
 //! - No edit of a rule changes how the output's other rules combine.
-//! - A rule keeps its lease, so a temporary rule stays temporary. A limit must not expire, so it
-//!   loses a lease.
+//! - A rule keeps its lease, so a temporary rule stays temporary. But it loses the lease of an
+//!   access token, because it belongs to whoever has written it last. A limit must not expire, so
+//!   it loses any lease.
 //! - Whatever is wrong with a stored rule, it can be paused and removed. A limit can always lose
 //!   conditions.
 
@@ -18,7 +19,7 @@ use solder_base::types::{
 use super::suspicion::as_rule;
 use super::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceState, KeyPart, Limit,
-    Overview, Rule, Suspicion, WiringError,
+    Overview, Rule, Suspicion, WiringError, is_token_lease,
 };
 
 /// One key of an output, as it was read: an automation, the limit or the mode.
@@ -114,7 +115,7 @@ impl Plan {
 
     fn put(&mut self, key: &OutputKey, value: String) {
         let is_leased = key.lease != LeaseId::NONE;
-        let must_drop_lease = is_leased && !key.part.is_automation();
+        let must_drop_lease = is_token_lease(key.lease) || (is_leased && !key.part.is_automation());
         if key.value.as_ref() != Some(&value) || must_drop_lease {
             self.writes.push(TxnOp::Put(PutRequest {
                 key: key.key(),

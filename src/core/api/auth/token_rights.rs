@@ -18,7 +18,8 @@ impl Api {
     /// 2. The token's rights allow every need, including those for the keys of the request's
     ///    leases. A request that declares no need at all is denied.
     /// 3. The request writes no key that an extension reserves, such as an output's limit.
-    /// 4. A token for switching devices commands only the devices that are meant for it.
+    /// 4. A token for single devices changes only its own rules.
+    /// 5. A token for switching devices commands only the devices that are meant for it.
     pub(super) async fn authorize_token(&self, grant: &TokenGrant, needs: Needs) -> ApiResult {
         self.member.set_authority(Authority::AccessToken);
         if grant.rights.is_unrestricted() {
@@ -37,9 +38,9 @@ impl Api {
 
         self.check_reserved(&format!("access token {name}"), &needs).await?;
 
-        if grant.rights.switches_devices()
-            && let Some(rules) = self.guarded_keys.rules()
-        {
+        let Some(rules) = self.guarded_keys.rules() else { return Ok(()) };
+        rules.check_token(self, grant, &needs).await?;
+        if grant.rights.switches_devices() {
             rules.check_switching(self, name, &grant.rights, &needs).await?;
         }
         Ok(())

@@ -162,7 +162,16 @@ async fn open_invitation_ids(api: &Api) -> Vec<String> {
 
 /// Removes a member, and returns the remaining members.
 async fn remove_member(api: &Api, id: NodeId, is_stolen: bool) -> ApiResult<Vec<MemberInfo>> {
-    match api.member.membership().remove(id).await {
+    let removal = async {
+        // This comes first, because a member that has removed itself can no longer write.
+        if let Some(rules) = api.guarded_keys.rules() {
+            api.member.membership().check_removable(id).await?;
+            rules.prepare_removal(api, id).await;
+        }
+        api.member.membership().remove(id).await
+    };
+
+    match removal.await {
         Ok(remaining) => Ok(remaining),
         // The operator may learn only after the removal that the SD card was stolen.
         Err(Error::MemberNotFound) if is_stolen && api.member.membership().was_removed(id) => {

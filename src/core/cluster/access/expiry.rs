@@ -109,6 +109,7 @@ impl Access {
     fn mark_expired(&self, hashes: Vec<[u8; 32]>) -> bool {
         let has_changed = self.cache.borrow_mut().mark_expired(hashes);
         if has_changed {
+            self.changes.update(|count| count + 1);
             self.waiters.wake_all();
         }
         has_changed

@@ -111,7 +111,8 @@ impl Access {
         self.waiters.wake_all();
     }
 
-    /// A number that changes whenever this board applies a change to the tokens or the users.
+    /// A number that changes whenever this board applies a change to the tokens or the users, or
+    /// finds that a token has expired.
     pub fn change_count(&self) -> u64 {
         self.changes.get()
     }
@@ -173,6 +174,21 @@ impl Access {
     /// Waits until one of these tokens has expired or is revoked. Cancel-safe.
     pub async fn wait_any_ended(&self, names: &[String]) {
         self.waiters.wait_until(|| !names.iter().all(|name| self.is_token_valid(name))).await;
+    }
+
+    /// The valid tokens [for single devices](Rights::is_for_single_devices) by name, each with the
+    /// hash of its secret.
+    pub fn single_device_tokens(&self) -> BTreeMap<String, [u8; 32]> {
+        let mut tokens = BTreeMap::new();
+        for (name, token) in self.cache.borrow().tokens() {
+            if is_client_token(name)
+                && token.access.rights.is_for_single_devices()
+                && !token.is_expired()
+            {
+                tokens.insert(name.clone(), token.access.hash);
+            }
+        }
+        tokens
     }
 
     /// The names of the clients' stored tokens, each with the result of `is_token_valid`.

@@ -94,6 +94,15 @@ impl Rights {
         self.switch_prefixes.iter().filter(|prefix| device_of_prefix(prefix).is_some())
     }
 
+    /// Whether the token may change some devices of a board, but not all. What such a token sets up
+    /// ends with it.
+    pub fn is_for_single_devices(&self) -> bool {
+        self.write_prefixes.iter().chain(&self.switch_prefixes).any(|prefix| {
+            let path = prefix.strip_prefix(DEVICES_PREFIX.as_bytes()).unwrap_or_default();
+            path.splitn(2, |&byte| byte == b'/').nth(1).is_some_and(|device| !device.is_empty())
+        })
+    }
+
     pub fn is_unrestricted(&self) -> bool {
         self.write_prefixes.iter().any(|prefix| prefix.is_empty())
     }
@@ -273,6 +282,18 @@ mod tests {
         assert!(rights.allows(&Need::Authenticated));
         assert!(!rights.allows(&Need::Write(range("a", ""))));
         assert!(!rights.allows(&Need::Mutate));
+    }
+
+    #[test]
+    fn a_prefix_below_a_board_is_for_single_devices() {
+        let is_single = |prefix: &str| Rights::read_write(prefix.into()).is_for_single_devices();
+
+        for prefix in ["devices/hall/lamp/", "devices/hall/la", "devices/hall/lamp/rule/"] {
+            assert!(is_single(prefix), "{prefix}");
+        }
+        for prefix in ["", "devices/", "devices/hall", "devices/hall/", "other/hall/lamp/"] {
+            assert!(!is_single(prefix), "{prefix}");
+        }
     }
 
     #[test]

@@ -34,8 +34,8 @@
 //! | `reload` | how a new config replaces devices |
 //!
 //! [`Controller`] passes events between them. Its methods are grouped by event, in `startup`,
-//! `rewind`, `sync`, `inputs`, `topics`, `commands`, `remote_commands`, `switching`, `reporting`
-//! and `reload`.
+//! `rewind`, `sync`, `inputs`, `topics`, `commands`, `remote_commands`, `tokens`, `switching`,
+//! `reporting` and `reload`.
 //!
 //! The [crate's documentation](crate#terms) defines the terms.
 
@@ -60,6 +60,7 @@ mod startup;
 mod storage;
 mod switching;
 mod sync;
+mod tokens;
 mod topics;
 
 use std::collections::BTreeSet;

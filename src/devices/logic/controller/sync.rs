@@ -220,6 +220,18 @@ impl Controller {
         self.check_report(now, name);
     }
 
+    /// Applies changes to this board's rules that the cluster may not have yet. `edit` returns the
+    /// new row, or `None` for a rule that stays as it is.
+    pub fn edit_rules(&mut self, now: Duration, edit: impl Fn(&KeyRow) -> Option<KeyRow>) {
+        let rows: Vec<KeyRow> = self.rule_rows().filter_map(edit).collect();
+        let outputs: BTreeSet<String> =
+            rows.iter().filter_map(|row| self.cache_row(row)).map(|(it, _)| it.name).collect();
+
+        for name in &outputs {
+            self.load_automations(now, name);
+        }
+    }
+
     /// Tells the controller whether this board receives the cluster's changes. `since` may be in
     /// the past, because a contact with the leader does not count if it has brought no changes.
     pub fn set_current(&mut self, since: Duration, is_current: bool) {

@@ -18,11 +18,17 @@ pub(crate) enum Feature {
     UsesClock,
     Window,
     OwnReturn,
+    StandingOn,
 }
 
 impl Feature {
-    const ALL: [Feature; 4] =
-        [Feature::TimedFailsafe, Feature::UsesClock, Feature::Window, Feature::OwnReturn];
+    const ALL: [Feature; 5] = [
+        Feature::TimedFailsafe,
+        Feature::UsesClock,
+        Feature::Window,
+        Feature::OwnReturn,
+        Feature::StandingOn,
+    ];
 
     fn applies_to(self, device: &Device) -> bool {
         device.output().is_some_and(|output| match self {
@@ -32,6 +38,7 @@ impl Feature {
             Feature::UsesClock => output.uses_clock(),
             Feature::Window => output.has_window(),
             Feature::OwnReturn => output.own_return_client().is_some(),
+            Feature::StandingOn => output.standing_on_client().is_some(),
         })
     }
 }

@@ -352,6 +352,18 @@ impl Output {
         (off.return_level.is_some() && off.is_own_return).then(|| off.cause.name())
     }
 
+    /// The client whose `on keep` or `on for` holds the output on.
+    pub(crate) fn standing_on_client(&self) -> Option<String> {
+        let on = self.manual.current.as_ref()?;
+        let is_standing = !on.is_plain() && on.action.level().is_on() && !self.is_momentary();
+        is_standing.then(|| on.cause.name())
+    }
+
+    /// Ends `on keep` or `on for`, so that only the rules can keep the output on.
+    pub(crate) fn cancel_standing_on(&mut self) {
+        self.cancel_manual_on(Cause::AutomationEnded);
+    }
+
     /// Lets the output stay off after `off for`.
     pub(crate) fn cancel_return(&mut self) {
         if self.manual.current.as_mut().and_then(|current| current.return_level.take()).is_some() {
