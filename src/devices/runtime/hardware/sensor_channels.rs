@@ -130,8 +130,10 @@ impl Subsystem {
     }
 }
 
-/// How the names of thermal zones and hwmon chips that measure the processor begin.
-const CPU_NAME_PREFIXES: [&str; 5] = ["cpu", "soc", "x86_pkg_temp", "coretemp", "k10temp"];
+/// How the names of thermal zones and hwmon chips that measure the processor begin. An RK3588 has
+/// a zone for its package, and one for each cluster of cores.
+const CPU_NAME_PREFIXES: [&str; 7] =
+    ["cpu", "soc", "package", "bigcore", "x86_pkg_temp", "coretemp", "k10temp"];
 
 /// A name that does not select exactly one sensor. `known` lists the names that do.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -551,6 +553,18 @@ mod tests {
         add(&sys, "bus/w1/devices", "w1", "28-0316a2790dd1", &[("w1_slave", "18062")]);
         add(&sys, "bus/w1/devices", "w1", "w1_bus_master1", &[]);
         sys
+    }
+
+    #[test]
+    fn finds_the_processor_of_an_rk3588() {
+        let sys = TempDir::new().unwrap();
+        let zones = [("gpu-thermal", "1"), ("package-thermal", "45000"), ("bigcore0-thermal", "2")];
+        for (number, (name, temperature)) in zones.into_iter().enumerate() {
+            let files = [("type", name), ("temp", temperature)];
+            add(&sys, "class/thermal", "virtual", &format!("thermal_zone{number}"), &files);
+        }
+
+        assert_eq!(value(&sys, "cpu/temperature"), Ok(45.0));
     }
 
     #[test]
