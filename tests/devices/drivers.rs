@@ -16,6 +16,8 @@
 //! The server is the board `shed`. In Linux's PWM interface, a process writes a channel's number to
 //! `export` to get the directory `pwmN`. udev then grants access to that directory, with a delay.
 
+mod lines;
+
 use std::fs;
 
 use serde_json::Value;
@@ -40,17 +42,21 @@ const WITH_FAKE_DRIVERS: &str = r#"
 
 /// Creates a directory with the compiled drivers, and with the server's `dev` and `sys`.
 fn fake_hardware() -> TempDir {
+    let root = compile_drivers(include_str!("fake_drivers.c"));
+    write_file(&root, "dev/gpiochip0", "");
+    // The PWM chip has 16 channels.
+    write_file(&root, &format!("{PWM_CHIP}/npwm"), "16");
+    root
+}
+
+fn compile_drivers(source: &str) -> TempDir {
     require::preloading();
     require::solder();
     require::root("for mounts");
     require::programs(&["cc", "unshare"]);
 
     let root = TempDir::new().unwrap();
-    write_file(&root, "dev/gpiochip0", "");
-    // The PWM chip has 16 channels.
-    write_file(&root, &format!("{PWM_CHIP}/npwm"), "16");
-    write_file(&root, "drivers.c", include_str!("fake_drivers.c"));
-
+    write_file(&root, "drivers.c", source);
     Cli::new().program("cc").current_dir(&root).ok("-shared -fPIC -o drivers.so drivers.c");
     root
 }

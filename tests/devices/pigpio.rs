@@ -15,8 +15,8 @@ use test_support::{Cluster, wait};
 
 use super::fixture::pigpio::Command::*;
 use super::fixture::pigpio::{
-    BAD_GPIO, HIGH, INPUT, LOW, NOT_PWM_GPIO, NOT_SERVO_GPIO, OUTPUT, PULL_OFF, PULL_UP,
-    PigpioClient, Report,
+    BAD_GPIO, HIGH, INPUT, LOW, NOT_PERMITTED, NOT_PWM_GPIO, NOT_SERVO_GPIO, OUTPUT, PULL_OFF,
+    PULL_UP, PigpioClient, Report,
 };
 use super::fixture::{
     input_config, output_config, read_device_info, restart_with_config, start_cluster,
@@ -266,6 +266,47 @@ fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
     client.retry_write(LED, LOW);
     wait_for_state(&cluster, "m1/GPIO5", "off");
     assert_eq!(client.read(LED), LOW);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_last_level_of_an_offline_board_is_not_returned() {
+    const LED: u32 = 5;
+    let (mut cluster, mut client) = start_with_remote_client();
+    client.retry_write(LED, HIGH);
+    assert_eq!(client.get(ReadAllLevels, 0) as u32, bit(LED));
+
+    cluster.kill(1);
+    wait::until("a read fails", || client.get(Read, LED) == NOT_PERMITTED);
+    let mut reports = PigpioClient::connect(client.stream.peer_addr().unwrap());
+    assert_eq!(reports.get(ReadAllLevels, 0), 0);
+
+    let handle = reports.open_reports();
+    client.watch(handle, LED);
+    client.ok(SetWatchdog, LED, 100);
+    assert_eq!(reports.next_report().levels, 0);
+    client.ok(SetWatchdog, LED, 0);
+
+    cluster.spawn(1);
+    while reports.next_report() != (Report { flags: 0, levels: bit(LED) }) {}
+    wait::until("a read succeeds", || client.get(Read, LED) == HIGH as i32);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_finds_a_line_that_another_board_has_configured_by_address() {
+    let (mut cluster, mut client) = start_with_remote_client();
+    let lamp = "[devices.lamp]\nline = 'simulated:17'\ndirection = 'output'";
+    restart_with_config(&mut cluster, 1, &format!("gpio = 'simulated'\n{lamp}"));
+    wait_for_state(&cluster, "m1/lamp", "off");
+    let mut reports = PigpioClient::connect(client.stream.peer_addr().unwrap());
+    client.watch(reports.open_reports(), LAMP);
+
+    client.retry_write(LAMP, HIGH);
+
+    wait_for_state(&cluster, "m1/lamp", "on");
+    assert_eq!(client.read(LAMP), HIGH);
+    while reports.next_report().levels != bit(LAMP) {}
 }
 
 #[test]

@@ -7,7 +7,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use log::LevelFilter;
 use serde::Serialize;
+use solder_base::logging;
 use solder_cli::{Format, Output, Printer, Report, crash, sections};
 use solder_cluster::board::is_in_use;
 use solder_config::{Flags, ProgramSettings};
@@ -87,6 +89,9 @@ impl Report for SafeOutput {
 }
 
 pub(crate) fn run(args: &FailSafeArgs, printer: Printer) -> CliResult {
+    // A driver warns if its line may not keep the safe level after this process has ended.
+    logging::init(logging::Options { level: LevelFilter::Warn, format: logging::Format::Console });
+
     match args.mode() {
         Mode::AfterExit => drive_after_exit(&args.flags(), printer),
         Mode::DuringCrash { signal } => {

@@ -226,13 +226,33 @@ pub struct ListedLine {
     /// The chip's label with the offset: `pinctrl-bcm2711:17`.
     #[serde(rename = "place")]
     pub address: String,
+    /// The other names and addresses that select this line, such as `SDA1` and `gpiochip0:2`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
     pub direction: String,
     /// The consumer name of the program that holds the line. Empty if the line is free.
     #[serde(rename = "user")]
     pub consumer: String,
+    /// A UART, a bus or another peripheral may use the line, although the kernel lists it as free.
+    #[serde(rename = "peripheral", skip_serializing_if = "std::ops::Not::not")]
+    pub has_peripheral: bool,
 }
 
 impl ListedLine {
+    /// Returns every name and address that selects this line.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        [&self.name, &self.address].into_iter().chain(&self.aliases).map(String::as_str)
+    }
+
+    pub fn is_named(&self, line: &str) -> bool {
+        self.names().any(|name| name == line)
+    }
+
+    /// Tells whether opening the line as an input leaves its function as it is.
+    pub fn is_plain_input(&self) -> bool {
+        !self.is_output() && !self.has_peripheral
+    }
+
     pub fn is_output(&self) -> bool {
         self.direction == OUTPUT
     }

@@ -43,6 +43,7 @@ use super::known_outputs::KnownOutputsFile;
 use super::lines::OpenLines;
 use super::markers::Marker;
 use super::paced_watch::PacedWatch;
+use super::pigpio::LineNumbers;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
 use super::restore::{self, Restored};
@@ -50,7 +51,7 @@ use super::rule_copy::{RuleCopy, edits_rules};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::{RestoredOutputs, StateFiles};
 use super::sync::{self, KeySnapshot};
-use super::{ended_tokens, report_checks, restart_counts};
+use super::{chip_file, ended_tokens, report_checks, restart_counts};
 
 /// The state keys of a device expire this long after its board goes offline.
 const LEASE_TTL: Duration = Duration::from_secs(60);
@@ -81,6 +82,8 @@ pub async fn run(
 
     loop {
         agent.run_controller();
+        agent.update_safe_levels();
+        agent.record_chips();
         agent.record_known_outputs();
         agent.report_kept_outputs();
         agent.finish_retiring();
@@ -108,6 +111,7 @@ pub(super) struct DeviceAgent {
     /// The names in `devices` that come from the config. The others were made from free lines.
     pub(super) configured: BTreeSet<String>,
     pub(super) lines: OpenLines,
+    pub(super) is_recording_chips: bool,
     programs: ProgramRunner,
     /// Removing an entry discards the result of that sensor's running read.
     pub(super) sensor_memories: BTreeMap<String, Rc<Cell<SensorMemory>>>,
@@ -163,6 +167,7 @@ pub(super) struct PigpioState {
     pub(super) listeners: Vec<Sender<LevelMask>>,
     /// The levels that were last sent to the listeners.
     pub(super) mask: LevelMask,
+    pub(super) numbers: LineNumbers,
     /// By line number.
     pub(super) pulse_configs: BTreeMap<u32, PulseConfig>,
 }
@@ -216,8 +221,10 @@ impl DeviceAgent {
             restore::outrank_disk(&mut outputs.newest, &settings, &board, &rows, guards.as_mut());
         }
 
-        let lines = OpenLines::new(&settings.chips);
+        let bindings = unblock(move || chip_file::read(&data_dir)).await;
+        let lines = OpenLines::new(&settings.chips, bindings);
         let list = board_list(&cluster, &settings, &lines, sensors);
+        let pins = PigpioState { numbers: LineNumbers::new(&list.lines), ..PigpioState::default() };
         let config = Config {
             rewinds: known.rewinds(),
             known: known_outputs,
@@ -232,6 +239,7 @@ impl DeviceAgent {
             configured: settings.devices.keys().cloned().collect(),
             devices: settings.devices,
             lines,
+            is_recording_chips: false,
             programs: ProgramRunner(settings.command_socket),
             sensor_memories: BTreeMap::new(),
             files,
@@ -251,7 +259,7 @@ impl DeviceAgent {
             },
             jobs: Vec::new(),
             waiters: Waiters::default(),
-            pins: PigpioState::default(),
+            pins,
             cluster,
         }
     }
@@ -476,7 +484,8 @@ impl DeviceAgent {
 
     fn drive_line(&mut self, name: &str, level: Level) {
         let was_open = self.lines.is_open(name);
-        let result = self.lines.drive(name, &self.devices[name], level);
+        let safe = self.controller.stopped_level(name);
+        let result = self.lines.drive(name, &self.devices[name], level, safe);
 
         // Whether an output can be dimmed is known only once it is open.
         if !was_open && let Some(is_dimmable) = self.lines.is_dimmable(name) {
@@ -486,6 +495,15 @@ impl DeviceAgent {
         }
 
         self.controller.driven(self.now(), name, result.map_err(EffectError::new));
+    }
+
+    /// A limit or `off --keep` changes the safe level of an output that otherwise fails to "on".
+    fn update_safe_levels(&mut self) {
+        for (name, device) in &self.devices {
+            if device.rules.safe_level().is_on() {
+                self.lines.set_safe_level(name, self.controller.stopped_level(name));
+            }
+        }
     }
 
     fn open_input(&mut self, name: &str) {
@@ -523,6 +541,7 @@ impl DeviceAgent {
 
     pub(super) fn refresh_line_list(&mut self) {
         if let Ok(lines) = self.lines.hardware.lines() {
+            self.pins.numbers = LineNumbers::new(&lines);
             self.controller.set_lines(lines);
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::hardware::{Hardware, HardwareError, HiddenDir, SensorSource};
+use super::hardware::{ChipBindings, Hardware, HardwareError, HiddenDir, SensorSource};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 
 /// A resource that the devices need and this machine lacks, or a conflict between two devices.
@@ -37,7 +37,8 @@ fn list_lines(lines: &BTreeMap<String, String>) -> String {
 
 /// Returns all problems that would keep these devices from working on this machine.
 pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
-    let hardware = Hardware::new(&settings.chips);
+    // Without bindings, a line that two chips have is reported even if the server knows which is meant.
+    let hardware = Hardware::new(&settings.chips, ChipBindings::new());
     let mut problems = Vec::new();
 
     let lines = configured_lines(settings);
@@ -57,18 +58,26 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
 
         problems.extend(check_suitability(&hardware, name, device));
 
-        let address = match check_device(&hardware, device) {
-            Ok(Some(address)) => address,
-            Ok(None) => continue,
+        let mut addresses = match check_device(&hardware, device) {
+            Ok(address) => Vec::from_iter(address),
             Err(error) => {
                 problems.push(HardwareProblem::Device { name: name.clone(), error });
                 continue;
             }
         };
+        // A PWM channel also occupies its line.
+        if !device.has_line() {
+            addresses.extend(hardware.address(device));
+        }
+
+        let mut previous_user = None;
+        for address in addresses {
+            previous_user =
+                users_by_address.insert(address, (name, &device.line)).or(previous_user);
+        }
 
         // If both devices spell the line the same way, the config parser already reports the
         // conflict.
-        let previous_user = users_by_address.insert(address, (name, &device.line));
         if let Some((first, first_line)) = previous_user
             && *first_line != device.line
         {
@@ -125,7 +134,7 @@ mod tests {
     use solder_programs::Program;
 
     use super::*;
-    use crate::{GpioBackend, SensorConfig};
+    use crate::{GpioBackend, Pwm, PwmTarget, SensorConfig};
 
     fn program(words: &str) -> Program {
         Program::parse(words, Duration::from_secs(10)).expect("a program")
@@ -192,6 +201,19 @@ mod tests {
 
         let expected = "devices button and door have the same line (GPIO5 is simulated:5). Only \
                         one of them can work";
+        assert_eq!(problems, [expected]);
+    }
+
+    #[test]
+    fn reports_a_line_that_a_pwm_channel_has_under_another_name() {
+        let period = Duration::from_millis(1);
+        let pwm = Pwm { target: PwmTarget::Gpio(18), period, servo_range: None };
+        let fan = DeviceConfig::new("GPIO18", HardwareKind::Pwm(pwm));
+
+        let problems = problems_of(&[("door", input("simulated:18")), ("fan", fan)]);
+
+        let expected = "devices door and fan have the same line (simulated:18 is GPIO18). Only one \
+                        of them can work";
         assert_eq!(problems, [expected]);
     }
 

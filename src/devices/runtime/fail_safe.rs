@@ -15,8 +15,9 @@ use solder_device_logic::controller::{OutputMemory, SavedState, StartLevel, star
 use solder_device_logic::{Level, LineMode};
 use solder_programs::ProgramRunner;
 
+use super::chip_file;
 use super::guard_file::GuardFile;
-use super::hardware::{Hardware, HardwareError};
+use super::hardware::{ChipBindings, Hardware, HardwareError};
 use super::markers::Marker;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::{LiveFile, StateFiles};
@@ -208,11 +209,16 @@ fn drive_all_with_retries(
 
 /// Uses one thread for each output, so that a program that hangs delays no other output.
 fn drive_all(settings: &DeviceSettings, data_dir: &Path, outputs: &KnownOutputs) -> Results {
+    let bindings = &{
+        let _owner = act_as_owner(data_dir).ok();
+        chip_file::read(data_dir)
+    };
+
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for (name, output) in outputs {
-            threads
-                .push(scope.spawn(move || (name.clone(), drive(settings, data_dir, name, output))));
+            let drive = move || (name.clone(), drive(settings, data_dir, bindings, name, output));
+            threads.push(scope.spawn(drive));
         }
 
         threads
@@ -226,6 +232,7 @@ fn drive_all(settings: &DeviceSettings, data_dir: &Path, outputs: &KnownOutputs)
 fn drive(
     settings: &DeviceSettings,
     data_dir: &Path,
+    bindings: &ChipBindings,
     name: &str,
     output: &KnownOutput,
 ) -> Result<Level, HardwareError> {
@@ -238,7 +245,7 @@ fn drive(
         // A marker that stays only causes another run or a warning.
         let _ = Marker::left_on(data_dir, name).set(false);
     } else {
-        Hardware::new(&settings.chips).open_output(name, device, level)?;
+        Hardware::new(&settings.chips, bindings.clone()).open_output(name, device, level, level)?;
     }
     Ok(level)
 }

@@ -87,15 +87,15 @@ pub enum PinCall {
 pub enum PinError {
     /// The board has no such line.
     NoSuchLine,
-    /// Another program holds the line, the line can only be on or off, or the command has failed,
-    /// for example because of a limit or an offline board.
+    /// Something else uses the line, its level is unknown, it can only be on or off, or the command
+    /// has failed, for example because of a limit or an offline board.
     NotPermitted,
     /// The line is not sending this kind of pulses (PWM or servo).
     NoPulses,
 }
 
 /// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device
-/// uses.
+/// uses, or whose level is unknown.
 pub type LevelMask = u32;
 
 /// The bytes that this board's reports (the published states of its devices) have written to the

@@ -17,6 +17,7 @@ mod abandoned;
 mod agent;
 mod capacity;
 mod check;
+mod chip_file;
 mod cleanup;
 mod clock;
 mod command_result;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use solder_device_logic::{Level, ListedLine};
 
-use super::hardware::{EdgeChange, Hardware, HardwareError, InputLine, OutputLine};
+use super::hardware::{ChipBindings, EdgeChange, Hardware, HardwareError, InputLine, OutputLine};
 use super::settings::{DeviceConfig, GpioBackend};
 
 pub(super) struct OpenLines {
@@ -25,8 +25,9 @@ struct OpenInput {
 }
 
 impl OpenLines {
-    pub(super) fn new(chips: &GpioBackend) -> OpenLines {
-        OpenLines { hardware: Hardware::new(chips), outputs: BTreeMap::new(), inputs: Vec::new() }
+    pub(super) fn new(chips: &GpioBackend, bindings: ChipBindings) -> OpenLines {
+        let hardware = Hardware::new(chips, bindings);
+        OpenLines { hardware, outputs: BTreeMap::new(), inputs: Vec::new() }
     }
 
     /// Lists all GPIO lines of the board. A failure is a warning only if lines `are_needed`. A
@@ -49,11 +50,13 @@ impl OpenLines {
     }
 
     /// Sets an output. If its line is not open or does not respond, this opens it with that level.
+    /// `safe` is its level while no process controls it.
     pub(super) fn drive(
         &mut self,
         name: &str,
         device: &DeviceConfig,
         level: Level,
+        safe: Level,
     ) -> Result<(), HardwareError> {
         if let Some(line) = self.outputs.get_mut(name) {
             let result = line.set(level);
@@ -63,9 +66,15 @@ impl OpenLines {
         }
 
         self.release(name);
-        let line = self.hardware.open_output(name, device, level)?;
+        let line = self.hardware.open_output(name, device, level, safe)?;
         self.outputs.insert(name.to_owned(), line);
         Ok(())
+    }
+
+    pub(super) fn set_safe_level(&mut self, name: &str, safe: Level) {
+        if let Some(line) = self.outputs.get_mut(name) {
+            line.set_safe_level(safe);
+        }
     }
 
     /// Opens the line of an input, and returns whether it is on.
@@ -159,7 +168,7 @@ mod tests {
 
     #[test]
     fn inputs_take_turns() {
-        let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
+        let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()), ChipBindings::new());
         for name in ["a", "b"] {
             lines.inputs.push(OpenInput { name: name.to_owned(), line: Box::new(Unplugged) });
         }
@@ -173,15 +182,15 @@ mod tests {
 
     #[test]
     fn an_output_that_does_not_respond_is_opened_again() {
-        let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
+        let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()), ChipBindings::new());
         lines.outputs.insert("lamp".to_owned(), Box::new(Unplugged));
 
         let missing = DeviceConfig::free_line("GPIO28", LineMode::Output);
-        lines.drive("lamp", &missing, Level::ON).expect_err("there is no such line");
+        lines.drive("lamp", &missing, Level::ON, Level::OFF).expect_err("there is no such line");
         assert!(!lines.is_open("lamp"));
 
         let free = DeviceConfig::free_line("GPIO6", LineMode::Output);
-        lines.drive("lamp", &free, Level::ON).expect("the line is free");
+        lines.drive("lamp", &free, Level::ON, Level::OFF).expect("the line is free");
         assert!(lines.is_open("lamp"));
     }
 }

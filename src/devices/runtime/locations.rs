@@ -46,12 +46,12 @@ pub(super) fn locate_all(
 /// Converts a line name to `chip:offset`, such as `pinctrl-bcm2711:17`. Other texts are returned
 /// unchanged.
 pub(super) fn line_address(list: &BoardList, line: &str) -> String {
-    if let Some(listed) = list.lines.iter().find(|listed| listed.name == line) {
+    if let Some(listed) = list.lines.iter().find(|listed| listed.is_named(line)) {
         return listed.address.clone();
     }
 
-    // The kernel names some lines after their function, while configs refer to them by number.
-    // The `pinctrl-` chip provides the pin header, where that number is the line's offset.
+    // In a list without aliases, some lines are named only after their function. The `pinctrl-`
+    // chip provides the pin header, where a line's number is its offset.
     if let Some(number) = line.strip_prefix("GPIO") {
         let suffix = format!(":{number}");
         for listed in &list.lines {

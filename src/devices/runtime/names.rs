@@ -93,16 +93,16 @@ pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, Name
         return Ok(device);
     }
 
-    // The config may give a device's line by its name or by its address, `chip:offset`.
+    // The config may spell a device's line differently.
     let lines = overview.boards.get(board).map(|board| &*board.lines).unwrap_or_default();
-    let address = lines.iter().find(|listed| listed.name == line).map(|listed| &listed.address);
+    let listed = lines.iter().find(|listed| listed.is_named(&line));
     for (device, state) in devices() {
-        if state.line == line || address == Some(&state.line) {
+        if state.line == line || listed.is_some_and(|listed| listed.is_named(&state.line)) {
             return Ok(device);
         }
     }
 
-    if let Some(free) = lines.iter().find(|listed| listed.name == line || listed.address == line) {
+    if let Some(free) = listed {
         return Ok(DeviceName::new(board, &free.name));
     }
 

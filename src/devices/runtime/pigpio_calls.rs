@@ -8,11 +8,12 @@
 
 use std::time::Duration;
 
-use solder_device_logic::Level;
+use solder_device_logic::{Level, ListedLine};
 
 use super::agent::{DeviceAgent, ReplySender};
 use super::gateway::CommandSender;
 use super::handle::{LevelMask, LocalCommand, PinCall, PinError};
+use super::pigpio::find_line;
 use super::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The response to a successful call that has no result.
@@ -21,8 +22,10 @@ const NO_RESULT: u32 = 0;
 impl DeviceAgent {
     /// Returns the device that uses this line.
     pub(super) fn device_on_line(&self, line: u32) -> Option<String> {
-        let line = format!("GPIO{line}");
-        self.devices.iter().find(|(_, device)| device.line == line).map(|(name, _)| name.clone())
+        let mut devices = self.devices.iter();
+        let (name, _) =
+            devices.find(|(_, device)| self.pins.numbers.get(&device.line) == Some(line))?;
+        Some(name.clone())
     }
 
     /// Executes a call. Listeners receive all earlier edges before it returns, so a client can
@@ -59,6 +62,7 @@ impl DeviceAgent {
                 Ok(NO_RESULT)
             }
             PinCall::Pull(line, bias) => {
+                self.check_keeps_function(line)?;
                 self.configure_line(line, |device| device.bias = bias)?;
                 Ok(NO_RESULT)
             }
@@ -127,6 +131,8 @@ impl DeviceAgent {
 
     /// Returns false unless the line is a free input of a real chip.
     fn set_debounce(&mut self, line: u32, debounce: Duration) -> Result<bool, PinError> {
+        self.check_keeps_function(line)?;
+
         let mut is_applied = false;
         self.configure_line(line, |device| {
             if !device.is_output() {
@@ -141,10 +147,24 @@ impl DeviceAgent {
     /// Returns whether the line is on.
     fn read_line(&mut self, line: u32) -> Result<bool, PinError> {
         // Change nothing, but open a free line as an input.
+        self.check_keeps_function(line)?;
         self.configure_line(line, |_| ())?;
 
         let level = self.device_on_line(line).and_then(|name| self.controller.level(&name));
-        Ok(level.is_some_and(Level::is_on))
+        level.map(Level::is_on).ok_or(PinError::NotPermitted)
+    }
+
+    /// Fails if the line has no device, and opening it as an input could change its function.
+    fn check_keeps_function(&self, line: u32) -> Result<(), PinError> {
+        if self.device_on_line(line).is_some() || self.listed_line(line)?.is_plain_input() {
+            return Ok(());
+        }
+        Err(PinError::NotPermitted)
+    }
+
+    fn listed_line(&self, line: u32) -> Result<ListedLine, PinError> {
+        let lines = self.lines.hardware.lines().unwrap_or_default();
+        find_line(&lines, line).cloned().ok_or(PinError::NoSuchLine)
     }
 
     /// Makes the line an output if the config allows that, and returns the name of its device.
@@ -186,7 +206,10 @@ impl DeviceAgent {
         line: u32,
         change: impl FnOnce(&mut DeviceConfig),
     ) -> Result<(), PinError> {
-        let name = self.device_on_line(line).unwrap_or_else(|| format!("GPIO{line}"));
+        let name = match self.device_on_line(line) {
+            Some(name) => name,
+            None => self.listed_line(line)?.name,
+        };
         if self.configured.contains(&name) || self.controller.is_guarded(&name) {
             return Ok(());
         }
@@ -220,11 +243,7 @@ impl DeviceAgent {
 
         self.controller.remove(name);
         self.devices.remove(name);
-
-        // If the line exists, another program holds it.
-        let lines = self.lines.hardware.lines().unwrap_or_default();
-        let exists = lines.iter().any(|listed| listed.name == name);
-        Err(if exists { PinError::NotPermitted } else { PinError::NoSuchLine })
+        Err(PinError::NotPermitted)
     }
 
     /// Sends changed levels to the listeners. A slow listener loses the oldest changes.
@@ -243,7 +262,7 @@ impl DeviceAgent {
     fn level_mask(&self) -> LevelMask {
         let mut mask = 0;
         for (name, device) in &self.devices {
-            if let Some(line) = line_number(device)
+            if let Some(line) = self.pins.numbers.get(&device.line)
                 && line < LevelMask::BITS
                 && self.controller.level(name).is_some_and(Level::is_on)
             {
@@ -252,9 +271,4 @@ impl DeviceAgent {
         }
         mask
     }
-}
-
-/// Returns 17 for a device on `GPIO17`.
-pub(super) fn line_number(device: &DeviceConfig) -> Option<u32> {
-    device.line.strip_prefix("GPIO")?.parse().ok()
 }

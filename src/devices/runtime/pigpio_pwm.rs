@@ -269,6 +269,6 @@ impl DeviceAgent {
         let device =
             DeviceConfig { kind: HardwareKind::Pwm(channel), ..self.devices[name].clone() };
         let level = self.controller.level(name).unwrap_or_default();
-        self.lines.drive(name, &device, level)
+        self.lines.drive(name, &device, level, self.controller.stopped_level(name))
     }
 }

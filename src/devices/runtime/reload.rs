@@ -23,7 +23,6 @@ use super::guard_file::GuardFile;
 use super::handle::AgentHandle;
 use super::hardware::sensor_names;
 use super::key_migration::{self, KeyMigration};
-use super::pigpio_calls::line_number;
 use super::rename::renames_between;
 use super::settings::{DeviceConfig, DeviceSettings};
 
@@ -259,7 +258,7 @@ impl DeviceAgent {
         self.sensor_memories.remove(name);
 
         let Some(device) = self.devices.remove(name) else { return };
-        if let Some(line) = line_number(&device) {
+        if let Some(line) = self.pins.numbers.get(&device.line) {
             self.pins.pulse_configs.remove(&line);
         }
     }

@@ -229,7 +229,8 @@ pub(super) fn warn_about_double_inversion(
     }
 
     for (name, device) in settings.iter().flat_map(|settings| &settings.devices) {
-        if device.is_output() && device.is_active_low && device.line.starts_with("GPIO") {
+        let may_have_number = device.has_line() || device.line.starts_with("GPIO");
+        if device.is_output() && device.is_active_low && may_have_number {
             reader.warnings.push(double_inversion_warning(name));
         }
     }

@@ -165,11 +165,11 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
         // Skip lines that belong to devices, which are already listed.
         let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);
         let own = || overview.devices.iter().filter(|(name, _)| is_own(name));
-        let is_device = |line: &str, position: &str| {
-            own().any(|(_, state)| state.line == line || state.line == position)
-        };
 
-        for line in info.lines.iter().filter(|line| !is_device(&line.name, &line.address)) {
+        for line in &info.lines {
+            if own().any(|(_, state)| line.is_named(&state.line)) {
+                continue;
+            }
             rows.push([
                 format!("{board}/{}", line.name),
                 String::new(),

@@ -35,6 +35,12 @@ impl Controller {
         self.devices.output(name).map_or(Level::OFF, |output| output.settings().safe_level())
     }
 
+    /// Returns an output's safe level for the time after this process has ended. Unlike
+    /// `safe_level`, it is "off" for a guarded output.
+    pub fn stopped_level(&self, name: &str) -> Level {
+        self.devices.output(name).map_or(Level::OFF, Output::safe_level)
+    }
+
     /// Tells whether `when-cut-off` makes this output reject commands from other machines now.
     pub fn is_wires_only(&self, name: &str) -> bool {
         !self.link.is_current()
@@ -273,7 +279,8 @@ impl Controller {
                 (Some(_), _) => Err(InvalidCommand::IsOutput),
             };
         }
-        self.config.check_free_line(name)?;
+        let was_output = self.keys.device(name).saved().is_some();
+        self.config.check_free_line(name, was_output, self.devices.iter().map(|(name, _)| name))?;
 
         let role = match mode {
             LineMode::Input(bias) => Role::Input(bias),

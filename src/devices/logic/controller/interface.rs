@@ -11,7 +11,7 @@ use super::device::DeviceSpec;
 use super::driver::LeftOnOutputs;
 use super::output::{RestartCounts, Restarts};
 use super::saved::{Guards, KnownOutputs, SavedOutputs, SavedState};
-use crate::{BoardList, Control, DeviceName, InvalidCommand, Level, LineMode, Outcome};
+use crate::{BoardList, Control, DeviceName, InvalidCommand, Level, LineMode, ListedLine, Outcome};
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -44,17 +44,30 @@ pub struct Config {
 }
 
 impl Config {
-    /// Checks that commands may use this line, and that no configured device uses it.
-    pub(super) fn check_free_line(&self, name: &str) -> Result<(), InvalidCommand> {
+    /// Checks that commands may use this line, and that no other device uses it under any of its
+    /// names. `running` has the names of all devices, including those made of free lines.
+    ///
+    /// A limit belongs to a device's name, so a line becomes a device only under its listed name.
+    /// That name can change, and one that `was_output` before stays valid.
+    pub(super) fn check_free_line<'a>(
+        &'a self,
+        name: &str,
+        was_output: bool,
+        running: impl Iterator<Item = &'a String>,
+    ) -> Result<(), InvalidCommand> {
         if !self.allows_free_lines {
             return Err(InvalidCommand::FreeLinesDisabled);
         }
-        let Some(line) = self.list.lines.iter().find(|line| line.name == name) else {
+        let has_name =
+            |line: &&ListedLine| line.name == name || (was_output && line.is_named(name));
+        let Some(line) = self.list.lines.iter().find(has_name) else {
             return Err(InvalidCommand::NoSuchDevice);
         };
 
-        for (device, spec) in &self.devices {
-            if spec.line == name || spec.line == line.address {
+        let configured = self.devices.iter().map(|(device, spec)| (device, &spec.line));
+        let free = running.filter(|other| *other != name && !self.devices.contains_key(*other));
+        for (device, device_line) in configured.chain(free.map(|other| (other, other))) {
+            if line.is_named(device_line) {
                 let owner = DeviceName::new(&self.board, device);
                 return Err(InvalidCommand::LineInUse { owner });
             }

@@ -25,6 +25,8 @@ pub enum HardwareError {
     NoChips,
     #[error("cannot open {path}. The user that runs Solder must be in the group 'gpio'")]
     OpenChip { path: PathBuf },
+    #[error("this kernel is too old for GPIO lines. Upgrade to Linux 5.10 or newer")]
+    OldKernel,
     #[error(transparent)]
     LineName(#[from] LineNameError),
     #[error("{line} is in use by {consumer:?}")]

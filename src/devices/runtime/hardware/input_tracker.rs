@@ -1,7 +1,7 @@
-//! Follows the level of an input whose interrupt is missing or may not be connected.
+//! Follows the level of an input whose interrupt may be missing or unreliable.
 //!
-//! A GPIO expander reports edges only through a separate interrupt wire. The kernel cannot tell
-//! whether that wire is connected, so the tracker combines the kernel's events with reads:
+//! A driver can lose an edge, and a GPIO expander reports edges only through a separate interrupt
+//! wire. The kernel notices neither problem, so the tracker combines its events with reads:
 //!
 //! ```text
 //!              a read finds a change              no event follows
@@ -12,6 +12,9 @@
 //!
 //! The tracker also debounces, because a line that the kernel debounces returns the level of its
 //! last interrupt instead of asking the chip. It has no I/O and no clock.
+//!
+//! Events need not alternate. The kernel labels an event by reading the line after the interrupt,
+//! so both edges of a short pulse can carry the level that follows the pulse.
 
 use std::mem;
 use std::time::Duration;
@@ -45,6 +48,8 @@ pub(super) struct InputTracker {
     /// The level before debouncing, and when it began.
     raw_level: bool,
     raw_since: Duration,
+    /// An event has repeated `raw_level`. A second such event completes a pulse.
+    has_unpaired_edge: bool,
     /// The level after debouncing, and its edges since the last `take_change`.
     level: bool,
     edges: u32,
@@ -63,6 +68,7 @@ impl InputTracker {
             last_read_at: now,
             raw_level: is_on,
             raw_since: now,
+            has_unpaired_edge: false,
             level: is_on,
             edges: 0,
         }
@@ -97,17 +103,27 @@ impl InputTracker {
             self.interrupt = Interrupt::Trusted;
         }
 
-        // Edges that the kernel has dropped count in pairs. Their lengths are unknown, so they
-        // cannot be debounced.
-        if self.debounce.is_zero() {
-            let visible_edges = u32::from(event.is_on != self.raw_level);
-            let lost_pulses = event.edges.saturating_sub(visible_edges) / 2;
-            self.edges = self.edges.saturating_add(2 * lost_pulses);
-        }
+        // Edges that change no level count in pairs. A single one may be the late event of a change
+        // that a read has found.
+        let is_repeat = event.is_on == self.raw_level;
+        let hidden_edges = if is_repeat {
+            event.edges.saturating_add(self.has_unpaired_edge.into())
+        } else {
+            event.edges.saturating_sub(1)
+        };
 
         // The previous level has lasted until this event.
         self.observe(at, self.raw_level);
         self.observe(at, event.is_on);
+        self.has_unpaired_edge = is_repeat && hidden_edges % 2 == 1;
+
+        // The lengths of hidden pulses are unknown, so debouncing takes them for bounces.
+        let hidden_pulses = hidden_edges / 2;
+        if self.debounce.is_zero() {
+            self.edges = self.edges.saturating_add(2 * hidden_pulses);
+        } else if hidden_pulses > 0 {
+            self.raw_since = at;
+        }
     }
 
     /// Records a read. All events that were queued before it must have been recorded.
@@ -135,6 +151,7 @@ impl InputTracker {
         if is_on != self.raw_level {
             self.raw_level = is_on;
             self.raw_since = at;
+            self.has_unpaired_edge = false;
         }
 
         if self.level != self.raw_level && at >= self.settles_at() {
@@ -228,6 +245,41 @@ mod tests {
         }
 
         assert_eq!(read(&mut input, 160, false), Some(PULSE));
+    }
+
+    #[test]
+    fn two_events_that_repeat_the_level_are_one_pulse() {
+        let mut input = released_button(0, Interrupt::Trusted);
+
+        for at_ms in [100, 200] {
+            input.record_event(ms(at_ms), FALL);
+            assert_eq!(input.take_change(), None);
+            input.record_event(ms(at_ms), FALL);
+            assert_eq!(input.take_change(), Some(PULSE));
+        }
+    }
+
+    #[test]
+    fn a_single_repeated_event_is_no_press() {
+        let mut input = released_button(0, Interrupt::Trusted);
+
+        for event in [RISE, FALL, RISE, FALL] {
+            input.record_event(ms(100), event);
+            assert_eq!(input.take_change(), Some(event));
+            input.record_event(ms(100), event);
+            assert_eq!(input.take_change(), None);
+        }
+    }
+
+    #[test]
+    fn a_short_pulse_restarts_the_debounce_time() {
+        let mut input = released_button(10, Interrupt::Trusted);
+
+        for at_ms in [100, 105, 105] {
+            input.record_event(ms(at_ms), RISE);
+        }
+
+        assert_eq!(read(&mut input, 115, true), Some(RISE));
     }
 
     #[test]

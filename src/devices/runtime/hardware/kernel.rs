@@ -5,6 +5,8 @@
 //! behind a slow bus. If a chip is missing, its lines are used again within ten seconds of its
 //! return.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::task::{Context, Poll, ready};
@@ -18,10 +20,8 @@ use gpiocdev::request::Builder;
 use gpiocdev::{Error, Request};
 use solder_device_logic::{Bias, Level, ListedLine, direction};
 
-use super::expander::ExpanderInput;
-use super::input_tracker::{Interrupt, POLL_INTERVAL};
-use super::line_names::{self, ChipNames, LinePosition};
-use super::{EdgeChange, HardwareError, InputLine, OutputLine, stuck_chips};
+use super::line_names::{ChipBindings, ChipNames, LineNames, LinePosition};
+use super::{EdgeChange, HardwareError, SYSFS_ROOT, pin_functions};
 use crate::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The kernel truncates consumer names to this length.
@@ -31,170 +31,75 @@ const CONSUMER_BYTES_MAX: usize = 31;
 const EXPANDER_LABELS: [&str; 3] = ["mcp23", "pcf857", "pca9"];
 const EXPANDER_BUSES: [&str; 3] = ["i2c-", "spi_master", "usb"];
 
+/// The kernel's default of 16 events is less than one bounce of a contact can cause. An event
+/// takes 48 bytes.
+const QUEUED_EVENTS_MAX: u32 = 256;
+
 /// An open chip with the information about its lines.
 struct OpenChip {
     chip: Chip,
     lines: Vec<line::Info>,
 }
 
-/// Lists the lines of all chips.
-pub(super) fn lines() -> Result<Vec<ListedLine>, HardwareError> {
-    let (chips, names) = open_chips()?;
+/// The GPIO chips of this board. They can come and go, so each call looks for them again.
+pub(crate) struct GpioChips {
+    bindings: RefCell<ChipBindings>,
+    has_new_bindings: Cell<bool>,
+}
 
-    let mut lines = Vec::new();
-    for (index, chip) in chips.into_iter().enumerate() {
-        for info in chip.lines {
-            let position = LinePosition { chip: index, offset: info.offset };
-            lines.push(ListedLine {
-                name: line_names::name(&names, position),
-                address: line_names::address(&names, position),
-                direction: direction(info.direction == Direction::Output),
-                consumer: if info.used { info.consumer } else { String::new() },
-            });
+impl GpioChips {
+    pub(super) fn new(bindings: ChipBindings) -> GpioChips {
+        GpioChips { bindings: RefCell::new(bindings), has_new_bindings: Cell::new(false) }
+    }
+
+    /// Returns all bindings, if one has been added since the last call.
+    pub(super) fn take_new_bindings(&self) -> Option<ChipBindings> {
+        self.has_new_bindings.take().then(|| self.bindings.borrow().clone())
+    }
+
+    /// Lists the lines of all chips, except the internal lines of a Raspberry Pi.
+    pub(super) fn lines(&self) -> Result<Vec<ListedLine>, HardwareError> {
+        let (chips, names) = self.open_all()?;
+
+        let mut lines = Vec::new();
+        for (index, chip) in chips.into_iter().enumerate() {
+            let peripheral_lines = peripheral_lines(&names.chips[index]);
+            for info in chip.lines {
+                let position = LinePosition { chip: index, offset: info.offset };
+                if !names.is_internal(position) {
+                    let has_peripheral = peripheral_lines.contains(&info.offset);
+                    lines.push(ListedLine { has_peripheral, ..list_line(&names, position, info) });
+                }
+            }
         }
-    }
-    Ok(lines)
-}
-
-/// Returns a line's unique `chip:offset` name.
-pub(super) fn line_address(line: &str) -> Result<String, HardwareError> {
-    let (_, names) = open_chips()?;
-    let (position, _) = line_names::find(&names, line)?;
-    Ok(line_names::address(&names, position))
-}
-
-/// Opens all chips. Also returns their names, in the same order.
-fn open_chips() -> Result<(Vec<OpenChip>, Vec<ChipNames>), HardwareError> {
-    let paths = chips().map_err(HardwareError::ListChips)?;
-    let first_path = paths.first().ok_or(HardwareError::NoChips)?;
-
-    // Skip a chip that has just been removed.
-    let (chips, names): (Vec<_>, Vec<_>) = paths.iter().filter_map(|path| open_chip(path)).unzip();
-    if chips.is_empty() {
-        return Err(HardwareError::OpenChip { path: first_path.clone() });
-    }
-    Ok((chips, names))
-}
-
-fn open_chip(path: &Path) -> Option<(OpenChip, ChipNames)> {
-    let chip = Chip::from_path(path).ok()?;
-    let label = chip.info().ok()?.label;
-    let lines: Vec<line::Info> = chip.line_info_iter().ok()?.flatten().collect();
-
-    let names = ChipNames {
-        label,
-        parent: parent_device(&chip.name()).unwrap_or_default(),
-        file_name: chip.name(),
-        lines: lines.iter().map(|info| (info.offset, info.name.clone())).collect(),
-    };
-    Some((OpenChip { chip, lines }, names))
-}
-
-/// Returns the name of the chip's parent device, such as the address of an I2C expander.
-fn parent_device(chip: &str) -> Option<String> {
-    let dir = sysfs_dir(chip)?;
-    let name = dir.parent()?.file_name()?;
-    Some(name.to_string_lossy().into_owned())
-}
-
-fn sysfs_dir(chip: &str) -> Option<PathBuf> {
-    Path::new("/sys/bus/gpio/devices").join(chip).canonicalize().ok()
-}
-
-/// Tells whether a line exists and belongs to an expander.
-pub(super) fn is_on_expander(line: &str) -> bool {
-    let Ok((_, names)) = open_chips() else { return false };
-    line_names::find(&names, line).is_ok_and(|(position, _)| is_expander(&names[position.chip]))
-}
-
-fn is_expander(chip: &ChipNames) -> bool {
-    if EXPANDER_LABELS.iter().any(|label| chip.label.starts_with(label)) {
-        return true;
+        Ok(lines)
     }
 
-    let dir = sysfs_dir(&chip.file_name).unwrap_or_default();
-    let is_bus = |name: &str| EXPANDER_BUSES.iter().any(|bus| name.starts_with(bus));
-    dir.iter().any(|name| is_bus(&name.to_string_lossy()))
-}
-
-/// Requests the line of an output, which starts at `level`.
-pub(super) fn open_output(
-    name: &str,
-    device: &DeviceConfig,
-    level: Level,
-) -> Result<KernelLine, HardwareError> {
-    FoundLine::find(name, device)?.request(Usage::Output(level))
-}
-
-/// Requests the line of an input. If its chip cannot report edges, the line is polled.
-pub(super) fn open_input(
-    name: &str,
-    device: &DeviceConfig,
-) -> Result<Box<dyn InputLine>, HardwareError> {
-    let found = FoundLine::find(name, device)?;
-    let chip = found.chip.name();
-
-    stuck_chips::check(&chip)
-        .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
-    stuck_chips::observe(&chip, || request_input(&found))
-}
-
-fn request_input(found: &FoundLine) -> Result<Box<dyn InputLine>, HardwareError> {
-    let FoundLine { name, device, .. } = found;
-    let debounce = match device.kind {
-        HardwareKind::Input(debounce) => debounce,
-        _ => Duration::ZERO,
-    };
-    let kernel_debounce = if found.is_on_expander { Duration::ZERO } else { debounce };
-
-    let (line, interrupt) = match found.request(Usage::Edges { debounce: kernel_debounce }) {
-        Ok(line) if found.is_on_expander => (line, Interrupt::Trusted),
-        Ok(line) => return Ok(Box::new(line)),
-        Err(HardwareError::RequestLine { error, .. }) if means_no_interrupt(&error) => {
-            (found.request(Usage::Levels)?, Interrupt::Missing)
-        }
-        Err(error) => return Err(error),
-    };
-
-    let input = ExpanderInput::new(name, found.chip.name(), line, debounce, interrupt)
-        .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
-    if interrupt == Interrupt::Missing {
-        log::info!("device {name}: the line has no interrupt, and is read every {POLL_INTERVAL:?}");
+    /// Returns a line's unique `chip:offset` name.
+    pub(super) fn line_address(&self, line: &str) -> Result<String, HardwareError> {
+        let (_, names) = self.open_all()?;
+        Ok(names.address(names.find(line)?))
     }
-    Ok(Box::new(input))
-}
 
-fn means_no_interrupt(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::ENXIO | libc::EOPNOTSUPP))
-}
+    /// Tells whether a line exists and belongs to an expander.
+    pub(super) fn is_on_expander(&self, line: &str) -> bool {
+        let Ok((_, names)) = self.open_all() else { return false };
+        names.find(line).is_ok_and(|position| names.chips[position.chip].is_expander)
+    }
 
-/// What a line is requested for.
-#[derive(Clone, Copy)]
-enum Usage {
-    Output(Level),
-    /// An input with events, which needs an interrupt.
-    Edges {
-        debounce: Duration,
-    },
-    /// An input that can only be read.
-    Levels,
-}
+    /// Finds the line of a device that is about to be opened, and binds that line to its chip.
+    pub(super) fn find<'a>(
+        &self,
+        name: &'a str,
+        device: &'a DeviceConfig,
+    ) -> Result<FoundLine<'a>, HardwareError> {
+        let (mut chips, names) = self.open_all()?;
+        let position = names.find(&device.line)?;
 
-/// The line of a device, before it is requested.
-struct FoundLine<'a> {
-    name: &'a str,
-    device: &'a DeviceConfig,
-    chip: Chip,
-    offset: u32,
-    is_on_expander: bool,
-}
-
-impl<'a> FoundLine<'a> {
-    fn find(name: &'a str, device: &'a DeviceConfig) -> Result<Self, HardwareError> {
-        let (mut chips, names) = open_chips()?;
-        let (position, ambiguity) = line_names::find(&names, &device.line)?;
-        if let Some(ambiguity) = ambiguity {
-            log::warn!("device {name}: {ambiguity}");
+        if let Some(chip) = names.binding(&device.line, position)
+            && self.bindings.borrow_mut().insert(device.line.clone(), chip).is_none()
+        {
+            self.has_new_bindings.set(true);
         }
 
         Ok(FoundLine {
@@ -202,15 +107,122 @@ impl<'a> FoundLine<'a> {
             device,
             chip: chips.swap_remove(position.chip).chip,
             offset: position.offset,
-            is_on_expander: is_expander(&names[position.chip]),
+            is_on_pi: names.chips[position.chip].is_pi_header(),
         })
     }
 
-    fn request(&self, usage: Usage) -> Result<KernelLine, HardwareError> {
+    /// Opens all chips. Also returns their names, in the same order.
+    fn open_all(&self) -> Result<(Vec<OpenChip>, LineNames), HardwareError> {
+        let paths = chips().map_err(HardwareError::ListChips)?;
+        let first_path = paths.first().ok_or(HardwareError::NoChips)?;
+
+        // Skip a chip that has just been removed.
+        let (chips, names): (Vec<_>, Vec<_>) =
+            paths.iter().filter_map(|path| open_chip(path)).unzip();
+        if chips.is_empty() {
+            return Err(HardwareError::OpenChip { path: first_path.clone() });
+        }
+        if chips.iter().all(|chip| chip.lines.is_empty() && lacks_line_api(&chip.chip)) {
+            return Err(HardwareError::OldKernel);
+        }
+        Ok((chips, LineNames { chips: names, bindings: self.bindings.borrow().clone() }))
+    }
+}
+
+fn list_line(names: &LineNames, position: LinePosition, info: line::Info) -> ListedLine {
+    let address = names.address(position);
+    let mut aliases = names.all_names(position);
+    let name = aliases.first().unwrap_or(&address).clone();
+    aliases.retain(|alias| *alias != name && *alias != address);
+
+    ListedLine {
+        name,
+        address,
+        aliases,
+        direction: direction(info.direction == Direction::Output),
+        consumer: if info.used { info.consumer } else { String::new() },
+        has_peripheral: false,
+    }
+}
+
+/// Before Linux 5.10, a chip describes itself, but does not know the calls for its lines.
+fn lacks_line_api(chip: &Chip) -> bool {
+    let Err(error) = chip.line_info(0) else { return false };
+    matches!(io_error(error).raw_os_error(), Some(libc::EINVAL | libc::ENOTTY))
+}
+
+fn open_chip(path: &Path) -> Option<(OpenChip, ChipNames)> {
+    let chip = Chip::from_path(path).ok()?;
+    let label = chip.info().ok()?.label;
+    let lines: Vec<line::Info> = chip.line_info_iter().ok()?.flatten().collect();
+
+    let parent_dir = parent_dir(&chip.name());
+    let ancestors: Vec<_> = parent_dir.iter().rev().map(|name| name.to_string_lossy()).collect();
+    let is_bus = |name: &str| EXPANDER_BUSES.iter().any(|bus| name.starts_with(bus));
+    let is_expander = EXPANDER_LABELS.iter().any(|prefix| label.starts_with(prefix))
+        || ancestors.iter().any(|name| is_bus(name));
+
+    let port = ancestors.iter().find(|name| !has_changing_name(name));
+    let names = ChipNames {
+        label,
+        port: port.map(ToString::to_string).unwrap_or_default(),
+        parent: ancestors.first().map(ToString::to_string).unwrap_or_default(),
+        file_name: chip.name(),
+        is_expander,
+        lines: lines.iter().map(|info| (info.offset, info.name.clone())).collect(),
+    };
+    Some((OpenChip { chip, lines }, names))
+}
+
+/// Recognizes the devices that get a new number whenever a USB adapter is plugged in: HID devices
+/// such as `0003:10C4:EA90.0007`, and their parts such as `gpio-dln2.1.auto`.
+fn has_changing_name(device: &str) -> bool {
+    device.starts_with("0003:") || device.ends_with(".auto")
+}
+
+/// Returns the directory of the chip's parent device in sysfs. It is empty if that is unknown.
+fn parent_dir(chip: &str) -> PathBuf {
+    let link = Path::new(SYSFS_ROOT).join("bus/gpio/devices").join(chip);
+    let mut dir = link.canonicalize().unwrap_or_default();
+    dir.pop();
+    dir
+}
+
+fn peripheral_lines(chip: &ChipNames) -> BTreeSet<u32> {
+    if !chip.is_pi_header() {
+        return BTreeSet::new();
+    }
+    let node = parent_dir(&chip.file_name).join("of_node");
+    pin_functions::peripheral_lines(Path::new(SYSFS_ROOT), &node)
+}
+
+/// What a line is requested for.
+#[derive(Clone, Copy)]
+pub(super) enum Usage {
+    Output(Level),
+    /// An input with events, which needs an interrupt.
+    Edges,
+    /// An input that can only be read.
+    Levels,
+}
+
+/// The line of a device, before it is requested.
+pub(super) struct FoundLine<'a> {
+    pub(super) name: &'a str,
+    pub(super) device: &'a DeviceConfig,
+    pub(super) chip: Chip,
+    pub(super) offset: u32,
+    /// The chip is that of a Raspberry Pi's header.
+    pub(super) is_on_pi: bool,
+}
+
+impl FoundLine<'_> {
+    pub(super) fn request(&self, usage: Usage, bias: Bias) -> Result<KernelLine, HardwareError> {
         let FoundLine { name, device, chip, .. } = self;
 
         let mut builder = Request::builder();
         builder.on_chip(chip.path()).with_line(self.offset).with_consumer(consumer_name(name));
+        builder.with_bias(kernel_bias(bias));
         configure(&mut builder, device, usage);
 
         let request = builder.request().map_err(|error| match chip.line_info(self.offset) {
@@ -222,7 +234,7 @@ impl<'a> FoundLine<'a> {
 
         let request = Async::new(request)
             .map_err(|error| HardwareError::WatchLine { line: device.line.clone(), error })?;
-        Ok(KernelLine { request, last_seqno: 0 })
+        Ok(KernelLine { request, offset: self.offset, last_seqno: 0 })
     }
 }
 
@@ -244,11 +256,9 @@ fn configure(builder: &mut Builder, device: &DeviceConfig, usage: Usage) {
                 builder.with_drive(drive);
             }
         }
-        Usage::Edges { debounce } => {
+        Usage::Edges => {
             builder.as_input().with_edge_detection(BothEdges);
-            if !debounce.is_zero() {
-                builder.with_debounce_period(debounce);
-            }
+            builder.with_kernel_event_buffer_size(QUEUED_EVENTS_MAX);
         }
         Usage::Levels => {
             builder.as_input();
@@ -257,9 +267,6 @@ fn configure(builder: &mut Builder, device: &DeviceConfig, usage: Usage) {
 
     if device.is_active_low {
         builder.as_active_low();
-    }
-    if let Some(bias) = kernel_bias(device.bias) {
-        builder.with_bias(bias);
     }
 }
 
@@ -294,6 +301,7 @@ fn poll_event(request: &Async<Request>, context: &mut Context<'_>) -> Poll<io::R
 /// A requested line. Dropping it releases the line.
 pub(super) struct KernelLine {
     request: Async<Request>,
+    offset: u32,
     /// The sequence number of the line's last event. The kernel skips numbers when it loses events.
     last_seqno: u32,
 }
@@ -312,31 +320,31 @@ impl KernelLine {
         let change = EdgeChange { is_on: event.kind == EdgeKind::Rising, edges: edges.max(1) };
         Poll::Ready(Ok((Duration::from_nanos(event.timestamp_ns), change)))
     }
-}
 
-impl OutputLine for KernelLine {
-    fn set(&mut self, level: Level) -> io::Result<()> {
+    pub(super) fn is_on(&self) -> io::Result<bool> {
+        self.request.get_ref().lone_value().map(bool::from).map_err(io_error)
+    }
+
+    pub(super) fn set(&mut self, level: Level) -> io::Result<()> {
         self.request.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
+    }
+
+    /// Changes the pull resistor of an output. That also sets the output, so it needs its `level`.
+    pub(super) fn set_bias(&mut self, level: Level, bias: Bias) -> io::Result<()> {
+        let request = self.request.get_ref();
+        let mut config = request.config();
+        config.with_line(self.offset).as_output(level.is_on().into()).with_bias(kernel_bias(bias));
+        request.reconfigure(&config).map_err(io_error)
     }
 
     /// An output has no events, so it becomes readable only when its chip is removed. Kernels
     /// before 6.6 do not wake the process for that. On those, the removal is noticed at the next
     /// wakeup for another reason.
-    fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+    pub(super) fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         match ready!(poll_event(&self.request, context)) {
             Ok(_) => Poll::Ready(io::Error::other("the output has become an input")),
             Err(error) => Poll::Ready(error),
         }
-    }
-}
-
-impl InputLine for KernelLine {
-    fn is_on(&self) -> io::Result<bool> {
-        self.request.get_ref().lone_value().map(bool::from).map_err(io_error)
-    }
-
-    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<EdgeChange>> {
-        self.poll_dated_change(context).map_ok(|(_, change)| change)
     }
 }
 

@@ -4,11 +4,13 @@
 //! or an [`InputLine`]. Sensors are not kept open: [`SensorSource`] reads them on demand.
 
 mod error;
-mod expander;
 mod input_tracker;
 mod kernel;
+mod kernel_input;
+mod kernel_output;
 mod led;
 mod line_names;
+mod pin_functions;
 mod pwm;
 mod pwm_chips;
 mod pwm_names;
@@ -31,7 +33,11 @@ use std::task::{Context, Poll};
 use solder_device_logic::{Level, ListedLine};
 
 pub use self::error::HardwareError;
+use self::kernel::GpioChips;
+use self::kernel_input::KernelInput;
+use self::kernel_output::KernelOutput;
 use self::led::Led;
+pub(super) use self::line_names::ChipBindings;
 use self::pwm_chips::PwmChips;
 pub(super) use self::sandbox::HiddenDir;
 pub(super) use self::sensor::SensorMemory;
@@ -46,6 +52,9 @@ const SYSFS_ROOT: &str = "/sys";
 /// An open output. This process controls the output until the value is dropped.
 pub(super) trait OutputLine {
     fn set(&mut self, level: Level) -> io::Result<()>;
+
+    /// Changes the level that a GPIO line must fall back to when this process ends.
+    fn set_safe_level(&mut self, _: Level) {}
 
     /// Tells whether the output has levels between off and on.
     fn is_dimmable(&self) -> bool {
@@ -84,23 +93,31 @@ pub(super) struct EdgeChange {
 }
 
 pub(super) enum Hardware {
-    Kernel(PwmChips),
+    Kernel(GpioChips, PwmChips),
     Simulated(SimulatedChip),
 }
 
 impl Hardware {
-    pub(super) fn new(chips: &GpioBackend) -> Hardware {
+    pub(super) fn new(chips: &GpioBackend, bindings: ChipBindings) -> Hardware {
         match chips {
-            GpioBackend::Kernel => Hardware::Kernel(PwmChips::default()),
+            GpioBackend::Kernel => Hardware::Kernel(GpioChips::new(bindings), PwmChips::default()),
             GpioBackend::Simulated(pairs) => Hardware::Simulated(SimulatedChip::new(pairs)),
         }
     }
 
-    /// Lists all lines of the board in chip order, including lines that other programs use. The
-    /// error explains why no line can be used.
+    /// Returns all bindings of lines to chips, if one has been added since the last call.
+    pub(super) fn take_new_bindings(&self) -> Option<ChipBindings> {
+        match self {
+            Hardware::Kernel(chips, _) => chips.take_new_bindings(),
+            Hardware::Simulated(_) => None,
+        }
+    }
+
+    /// Lists the lines that users can connect to, in chip order and including lines that other
+    /// programs use. The error explains why no line can be used.
     pub(super) fn lines(&self) -> Result<Vec<ListedLine>, HardwareError> {
         match self {
-            Hardware::Kernel(_) => kernel::lines(),
+            Hardware::Kernel(chips, _) => chips.lines(),
             Hardware::Simulated(simulated) => Ok(simulated.lines()),
         }
     }
@@ -113,13 +130,13 @@ impl Hardware {
 
     fn line_address(&self, device: &DeviceConfig) -> Result<String, HardwareError> {
         match self {
-            Hardware::Kernel(_) => kernel::line_address(&device.line),
+            Hardware::Kernel(chips, _) => chips.line_address(&device.line),
             Hardware::Simulated(_) => simulated::line_address(device),
         }
     }
 
     pub(super) fn is_on_expander(&self, device: &DeviceConfig) -> bool {
-        matches!(self, Hardware::Kernel(_)) && kernel::is_on_expander(&device.line)
+        matches!(self, Hardware::Kernel(chips, _) if chips.is_on_expander(&device.line))
     }
 
     /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a
@@ -132,10 +149,10 @@ impl Hardware {
         let sys = Path::new(SYSFS_ROOT);
         match (&device.kind, self) {
             (HardwareKind::Sensor(sensor), _) => sensor.source.check()?,
-            (HardwareKind::Led(name), Hardware::Kernel(_)) => {
+            (HardwareKind::Led(name), Hardware::Kernel(..)) => {
                 led::find_led(sys, name)?;
             }
-            (HardwareKind::Pwm(pwm), Hardware::Kernel(_)) => {
+            (HardwareKind::Pwm(pwm), Hardware::Kernel(..)) => {
                 let channel = pwm_names::find(sys, &pwm.target)?;
                 return Ok(Some(channel.dir().display().to_string()));
             }
@@ -145,12 +162,13 @@ impl Hardware {
         Ok(None)
     }
 
-    /// Opens an output, which starts at `level`.
+    /// Opens an output, which starts at `level`. `safe` is its level while no process controls it.
     pub(super) fn open_output(
         &self,
         name: &str,
         device: &DeviceConfig,
         level: Level,
+        safe: Level,
     ) -> Result<Box<dyn OutputLine>, HardwareError> {
         let sys = Path::new(SYSFS_ROOT);
         Ok(match (&device.kind, self) {
@@ -161,10 +179,12 @@ impl Hardware {
             (HardwareKind::Led(name), _) => {
                 Box::new(Led::open(sys, name, device.is_active_low, level)?)
             }
-            (HardwareKind::Pwm(pwm), Hardware::Kernel(pwm_chips)) => {
+            (HardwareKind::Pwm(pwm), Hardware::Kernel(_, pwm_chips)) => {
                 Box::new(pwm_chips.open(sys, pwm, device.is_active_low, level)?)
             }
-            (_, Hardware::Kernel(_)) => Box::new(kernel::open_output(name, device, level)?),
+            (_, Hardware::Kernel(chips, _)) => {
+                Box::new(KernelOutput::open(&chips.find(name, device)?, level, safe)?)
+            }
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })
     }
@@ -175,7 +195,9 @@ impl Hardware {
         device: &DeviceConfig,
     ) -> Result<Box<dyn InputLine>, HardwareError> {
         match self {
-            Hardware::Kernel(_) => kernel::open_input(name, device),
+            Hardware::Kernel(chips, _) => {
+                Ok(Box::new(KernelInput::open(&chips.find(name, device)?)?))
+            }
             Hardware::Simulated(simulated) => Ok(Box::new(simulated.request(name, device)?)),
         }
     }
@@ -187,7 +209,7 @@ impl Hardware {
         level: Level,
     ) -> Result<(), HardwareError> {
         match self {
-            Hardware::Kernel(_) => Err(HardwareError::NotSimulated),
+            Hardware::Kernel(..) => Err(HardwareError::NotSimulated),
             Hardware::Simulated(simulated) => simulated.simulate_press(device, level),
         }
     }

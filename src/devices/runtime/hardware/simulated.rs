@@ -176,6 +176,7 @@ impl SimulatedChip {
                 address: format!("{LABEL}:{number}"),
                 direction: direction(pin.is_output),
                 consumer: pin.consumer.clone().unwrap_or_default(),
+                ..ListedLine::default()
             });
         }
         lines

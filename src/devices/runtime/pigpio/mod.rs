@@ -11,12 +11,16 @@
 //! - A write succeeds once the hardware has the level. For this board's lines, the level is
 //!   published to the cluster after two seconds without a write. For another board's lines, each
 //!   write is a command that goes through the gateway.
+//! - Only a call that sets a line's mode or level takes the line away from a peripheral.
+//! - An unknown level, such as that of an offline board, is an error for a single read. The
+//!   protocol has no way to report it elsewhere, so it is 0 in a bank read, and causes no edge.
 //! - A command number outside pigpio's range closes the connection. This keeps a web page from
 //!   smuggling a command inside another protocol, such as HTTP.
 //! - pigpiod's file and shell commands are never served.
 
 mod glitch;
 mod notifier;
+mod numbers;
 mod pins;
 mod protocol;
 mod remote;
@@ -31,6 +35,7 @@ use futures_lite::FutureExt as _;
 use futures_lite::future::yield_now;
 use smol::LocalExecutor;
 
+pub(crate) use self::numbers::{LineNumbers, find_line};
 pub use self::pins::PinBackend;
 pub use self::remote::RemoteBoard;
 use self::session::PigpioServer;

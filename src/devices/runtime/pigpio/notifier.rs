@@ -14,6 +14,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
@@ -53,6 +54,9 @@ pub(super) struct Notifier {
 struct NotifierState {
     /// The levels that have passed the `filters`.
     levels: LevelMask,
+    /// The board is offline, so `levels` are only its last known levels. They are kept, because
+    /// clients would take any change for an edge.
+    is_offline: bool,
     filters: GlitchFilters,
     handles: BTreeMap<u32, NotifyHandle>,
     /// By line number. A watchdog sends a report whenever its line has not changed for its timeout.
@@ -151,7 +155,7 @@ impl Notifier {
         };
 
         let levels = state.levels;
-        if last_read.is_some_and(|last_read| last_read != levels) {
+        if !state.is_offline && last_read.is_some_and(|last_read| last_read != levels) {
             let report = Notification { flags: Notification::LEVELS, tick: self.tick(), levels };
             handle.send(now, report);
         }
@@ -198,6 +202,22 @@ impl Notifier {
     /// Sets the glitch filter of a line. A time of zero removes it.
     pub(super) fn set_glitch_filter(&self, line: u32, steady_time: Duration) {
         self.state.borrow_mut().filters.set(line, steady_time);
+    }
+
+    /// Records whether the board is offline. When it returns, all clients get its levels, because
+    /// some have read zeros in the meantime.
+    pub(super) fn set_offline(&self, is_offline: bool) {
+        let was_offline = mem::replace(&mut self.state.borrow_mut().is_offline, is_offline);
+        if is_offline || !was_offline {
+            return;
+        }
+
+        for handle in self.state.borrow_mut().handles.values_mut() {
+            if handle.baseline == Baseline::Current {
+                handle.baseline = Baseline::Outdated;
+            }
+        }
+        self.flush();
     }
 
     /// Returns the number of changes of lines that a client compares but does not watch yet.
@@ -307,7 +327,7 @@ impl Notifier {
         let now = Instant::now();
         let tick = self.tick();
         let state = &mut *self.state.borrow_mut();
-        let levels = state.levels;
+        let levels = if state.is_offline { 0 } else { state.levels };
 
         for (&line, watchdog) in &mut state.watchdogs {
             if watchdog.deadline() > now {
@@ -381,6 +401,25 @@ mod tests {
         notifier.apply_levels(0b010);
         notifier.flush();
         assert_eq!(levels(&reports), [0b010]);
+    }
+
+    #[test]
+    fn reports_no_level_while_the_board_is_offline() {
+        let notifier = Notifier::new();
+        notifier.apply_levels(0b100);
+        notifier.set_offline(true);
+
+        let (handle, reports) = notifier.open(Some(0b000)).expect("free");
+        assert!(notifier.watch(handle, 0b100));
+        assert_eq!(levels(&reports), [0; 0]);
+
+        let watchdog = Watchdog { timeout: Duration::ZERO, last_change: Instant::now() };
+        notifier.state.borrow_mut().watchdogs.insert(2, watchdog);
+        notifier.send_due();
+        assert_eq!(levels(&reports), [0b000]);
+
+        notifier.set_offline(false);
+        assert_eq!(levels(&reports), [0b100]);
     }
 
     #[test]

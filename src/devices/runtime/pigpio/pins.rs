@@ -1,5 +1,6 @@
 //! Routes pigpio calls to the board whose GPIO lines a listener serves.
 
+use std::future::pending;
 use std::rc::Rc;
 
 use smol::channel::Receiver;
@@ -21,6 +22,15 @@ impl PinBackend {
         match self {
             PinBackend::Local(handle) => handle.pin_call(call).await,
             PinBackend::Remote(board) => board.call(call).await,
+        }
+    }
+
+    /// Tells `report` whether the board is offline, now and whenever that may have changed. Never
+    /// returns.
+    pub(super) async fn follow_outages(&self, report: impl Fn(bool)) {
+        match self {
+            PinBackend::Local(_) => pending().await,
+            PinBackend::Remote(board) => board.follow_outages(report).await,
         }
     }
 

@@ -3,8 +3,8 @@
 //! A free line is addressed as a device named `GPIO<number>`. To *claim* it is to send it a command
 //! that makes it an input or output.
 //!
-//! Commands go through the gateway. Reads are served from a cache of the other board's device
-//! reports.
+//! Commands go through the gateway. Reads ask the [`View`], which knows whether a level is current.
+//! Notifications and modes come from a cache of the other board's device reports.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,11 +18,15 @@ use solder_base::logging::RateLimit;
 use solder_base::signal::Signal;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_cluster::member::into_events;
-use solder_device_logic::{Action, DEVICES, DeviceName, KeyPart, Level, Report, parse_level};
+use solder_device_logic::{
+    Action, BoardList, DEVICES, DeviceName, DeviceRegistry, DeviceState, Health, KeyPart, Level,
+    ListedLine, Report, parse_level,
+};
 use solder_mvcc::store::{RecordRef, RevRecord};
 
 use super::double_inversion_warning;
 use super::notifier::CHANGES_MAX;
+use super::numbers::{LineNumbers, find_line};
 use crate::{
     Bias, Command, CommandError, CommandRequest, CommandSender, LevelMask, PinCall, PinError,
     Rejection, View,
@@ -46,6 +50,7 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct RemoteBoard {
     view: View,
     board: String,
+    numbers: RefCell<LineNumbers>,
     /// The cached state of each line, by line number.
     lines: RefCell<BTreeMap<u32, RemoteLine>>,
     /// Carries the levels of all lines to the notifier, which sends them to pigpio clients.
@@ -61,6 +66,8 @@ pub struct RemoteBoard {
 #[derive(Clone)]
 struct RemoteLine {
     name: String,
+    /// The line is missing from the board's config, so clients may choose its direction.
+    is_free: bool,
     is_output: bool,
     is_on: bool,
     is_inverted_output: bool,
@@ -68,20 +75,15 @@ struct RemoteLine {
     revision: Revision,
 }
 
-impl RemoteLine {
-    /// Returns true if the line is missing from the board's config, so that clients may choose its
-    /// direction.
-    fn is_free(&self, line: u32) -> bool {
-        self.name == line_name(line)
-    }
+/// What a line of the other board is at this moment.
+enum LineUse {
+    Device(DeviceName, Box<DeviceState>),
+    Unclaimed(ListedLine),
 }
 
-fn line_name(line: u32) -> String {
-    format!("GPIO{line}")
-}
-
-fn parse_line_name(name: &str) -> Option<u32> {
-    name.strip_prefix("GPIO")?.parse().ok()
+/// Returns `None` if the level is unknown or out of date.
+fn current_level(state: &DeviceState) -> Option<Level> {
+    state.level().filter(|_| state.health == Health::Healthy)
 }
 
 impl RemoteBoard {
@@ -90,6 +92,7 @@ impl RemoteBoard {
         Rc::new(RemoteBoard {
             view,
             board: board.to_owned(),
+            numbers: RefCell::default(),
             lines: RefCell::default(),
             change_sender,
             changes,
@@ -104,10 +107,19 @@ impl RemoteBoard {
         self.changes.clone()
     }
 
+    /// See `PinBackend::follow_outages`.
+    pub(super) async fn follow_outages(&self, report: impl Fn(bool)) {
+        let mut subscription = self.view.subscribe();
+        loop {
+            report(subscription.registry().is_none_or(|registry| !registry.is_online(&self.board)));
+            subscription.changed().await;
+        }
+    }
+
     /// Executes a call. Calls that only change something return 0.
     pub(super) async fn call(&self, call: PinCall) -> Result<u32, PinError> {
         match call {
-            PinCall::LevelMask => Ok(self.levels()),
+            PinCall::LevelMask => Ok(self.read_all().await),
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::Read(line) => self.read(line).await,
             PinCall::Write(line, level) => self.write(line, level).await,
@@ -142,18 +154,39 @@ impl RemoteBoard {
     }
 
     async fn read(&self, line: u32) -> Result<u32, PinError> {
-        if self.cached(line).is_none() {
+        let mut line_use = self.look_up(line).await?;
+        if let LineUse::Unclaimed(listed) = &line_use
+            && listed.is_plain_input()
+        {
             self.claim(line, MAKE_INPUT).await?;
+            line_use = self.look_up(line).await?;
         }
 
-        let cached = self.cached(line).ok_or(PinError::NoSuchLine)?;
-        Ok(cached.is_on.into())
+        let LineUse::Device(_, state) = line_use else { return Err(PinError::NotPermitted) };
+        let level = current_level(&state).ok_or(PinError::NotPermitted)?;
+        Ok(level.is_on().into())
+    }
+
+    /// Returns the lines that are known to be on. Clients would take an error code for levels.
+    async fn read_all(&self) -> LevelMask {
+        let Ok(registry) = self.read_registry().await else { return 0 };
+
+        let mut levels = 0;
+        for (line, _, state) in self.numbered_devices(&registry) {
+            if line < LevelMask::BITS && current_level(&state).is_some_and(Level::is_on) {
+                levels |= 1 << line;
+            }
+        }
+        levels
     }
 
     async fn write(&self, line: u32, level: Level) -> Result<u32, PinError> {
         self.pending_inputs.borrow_mut().remove(&line);
 
-        let name = self.device_on_line(line).await?;
+        let name = match self.look_up(line).await? {
+            LineUse::Device(device, _) => device.name,
+            LineUse::Unclaimed(listed) => listed.name,
+        };
         let request = self.request(&name, Command::Action(Action::Level(level)));
         self.execute(&request).await.map_err(|_| PinError::NotPermitted)?;
         Ok(0)
@@ -162,7 +195,7 @@ impl RemoteBoard {
     /// Makes a free line an input. Returns 1 if the board's config keeps the line an output.
     async fn make_input(&self, line: u32) -> Result<u32, PinError> {
         match self.cached(line) {
-            Some(cached) if cached.is_output && cached.is_free(line) => {
+            Some(cached) if cached.is_output && cached.is_free => {
                 let request = self.request(&cached.name, MAKE_INPUT);
                 self.view.gateway().check(&request).await.map_err(|_| PinError::NotPermitted)?;
 
@@ -180,7 +213,7 @@ impl RemoteBoard {
         self.pending_inputs.borrow_mut().remove(&line);
 
         match self.cached(line) {
-            Some(cached) if cached.is_output || !cached.is_free(line) => Ok(0),
+            Some(cached) if cached.is_output || !cached.is_free => Ok(0),
             _ => self.claim(line, MAKE_OUTPUT).await,
         }
     }
@@ -188,7 +221,7 @@ impl RemoteBoard {
     /// Sets the pull resistor of a free input. Other lines stay as they are.
     async fn set_pull(&self, line: u32, bias: Bias) -> Result<u32, PinError> {
         let cached = self.cached(line).ok_or(PinError::NoSuchLine)?;
-        if cached.is_output || !cached.is_free(line) {
+        if cached.is_output || !cached.is_free {
             return Ok(0);
         }
 
@@ -200,37 +233,49 @@ impl RemoteBoard {
         }
     }
 
-    /// Returns the name of the device that uses the line, or else the name of the free line.
-    async fn device_on_line(&self, line: u32) -> Result<String, PinError> {
-        let registry = self
-            .view
-            .read_boards([self.board.as_str()])
-            .await
-            .map_err(|_| PinError::NotPermitted)?;
-        let line = line_name(line);
+    async fn read_registry(&self) -> Result<DeviceRegistry, PinError> {
+        self.view.read_boards([self.board.as_str()]).await.map_err(|_| PinError::NotPermitted)
+    }
 
-        for (device, state) in registry.devices() {
-            if device.board == self.board && state.line == line {
-                return Ok(device.name);
+    fn listed_lines<'a>(&self, registry: &'a DeviceRegistry) -> &'a [ListedLine] {
+        registry.list(&self.board).map(|list| &*list.lines).unwrap_or_default()
+    }
+
+    /// Returns the board's devices whose lines have a number.
+    fn numbered_devices(
+        &self,
+        registry: &DeviceRegistry,
+    ) -> impl Iterator<Item = (u32, DeviceName, DeviceState)> {
+        let numbers = LineNumbers::new(self.listed_lines(registry));
+        let devices = registry.devices().filter(|(device, _)| device.board == self.board);
+        devices.filter_map(move |(device, state)| Some((numbers.get(&state.line)?, device, state)))
+    }
+
+    async fn look_up(&self, line: u32) -> Result<LineUse, PinError> {
+        let registry = self.read_registry().await?;
+        for (number, device, state) in self.numbered_devices(&registry) {
+            if number == line {
+                return Ok(LineUse::Device(device, Box::new(state)));
             }
         }
 
-        let list = registry.list(&self.board).ok_or(PinError::NoSuchLine)?;
-        let exists = list.lines.iter().any(|listed| listed.name == line);
-        if exists { Ok(line) } else { Err(PinError::NoSuchLine) }
+        let listed = find_line(self.listed_lines(&registry), line).ok_or(PinError::NoSuchLine)?;
+        Ok(LineUse::Unclaimed(listed.clone()))
     }
 
     /// Asks the board to make a free line an input or output.
     async fn claim(&self, line: u32, command: Command) -> Result<u32, PinError> {
-        let name = self.device_on_line(line).await?;
+        let name = match self.look_up(line).await? {
+            LineUse::Unclaimed(listed) => listed.name,
+            LineUse::Device(device, state) if device.name == state.line => device.name,
+            // A configured device keeps its direction. Its report may not be in the cache yet.
+            LineUse::Device(device, _) => {
+                self.read_report(&device).await;
+                return self.cached(line).map(|_| 0).ok_or(PinError::NoSuchLine);
+            }
+        };
+
         let request = self.request(&name, command);
-
-        // A configured device keeps its direction. Its report may not be in the cache yet.
-        if name != line_name(line) {
-            self.read_report(&request.device).await;
-            return self.cached(line).map(|_| 0).ok_or(PinError::NoSuchLine);
-        }
-
         match self.execute(&request).await {
             Ok(()) => Ok(0),
             Err(CommandError::Rejected(Rejection::Device(_))) => Err(PinError::NoSuchLine),
@@ -302,9 +347,9 @@ impl RemoteBoard {
 
             let is_still_wanted = self.pending_inputs.borrow().get(&line) == Some(&given_at);
             if is_still_wanted {
+                let name = self.cached(line).map(|cached| cached.name).unwrap_or_default();
                 // After an error, the client sees that the line is still an output.
-                let request =
-                    CommandRequest { given_at, ..self.request(&line_name(line), MAKE_INPUT) };
+                let request = CommandRequest { given_at, ..self.request(&name, MAKE_INPUT) };
                 let _ = self.execute(&request).await;
                 self.pending_inputs.borrow_mut().remove(&line);
             }
@@ -326,7 +371,9 @@ impl RemoteBoard {
     }
 
     async fn watch(&self) -> Result<(), Error> {
-        let range = KeyRange::prefix(format!("{DEVICES}{}/", self.board).as_bytes());
+        // The board's list sorts before the keys of its devices.
+        let devices = KeyRange::prefix(format!("{DEVICES}{}/", self.board).as_bytes());
+        let range = KeyRange { key: BoardList::key(&self.board), ..devices };
         let cluster = self.view.cluster();
         let mut apply = |record: RecordRef<'_>| self.apply_record(&record.into());
         let revision = cluster.scan(range.clone(), Revision(0), &mut apply).await?;
@@ -342,12 +389,21 @@ impl RemoteBoard {
         Ok(())
     }
 
-    /// Applies a changed device key to the cache.
+    /// Applies a changed key to the cache.
     fn apply_record(&self, record: &RevRecord) {
+        if BoardList::board_from_key(&record.key) == Some(&self.board)
+            && let Some(list) = BoardList::parse(&record.value)
+        {
+            self.numbers.replace(LineNumbers::new(&list.lines));
+        }
+
         let Some((device, KeyPart::Info)) = DeviceName::from_key(&record.key) else { return };
-        // An offline board keeps its last known levels.
+        if device.board != self.board {
+            return;
+        }
+        // The cache keeps the last known level, so that an outage is not reported as an edge.
         let Some(report) = Report::parse(&record.value) else { return };
-        let Some(line) = parse_line_name(&report.device.line) else { return };
+        let Some(line) = self.numbers.borrow().get(&report.device.line) else { return };
         let Ok(level) = parse_level(&report.state) else { return };
 
         // `read_report` can be ahead of the watch.
@@ -363,9 +419,14 @@ impl RemoteBoard {
             log::warn!("{}", double_inversion_warning(&device.to_string()));
         }
 
-        let is_on = level.is_on();
-        let reported =
-            RemoteLine { name: device.name, is_output, is_on, is_inverted_output, revision };
+        let reported = RemoteLine {
+            is_free: device.name == report.device.line,
+            name: device.name,
+            is_output,
+            is_on: level.is_on(),
+            is_inverted_output,
+            revision,
+        };
         self.lines.borrow_mut().insert(line, reported);
     }
 }

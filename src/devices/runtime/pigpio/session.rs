@@ -120,7 +120,8 @@ impl PigpioServer {
 
     pub(super) async fn run_notifier(&self) {
         let changes = self.pins.subscribe().await;
-        self.notifier.run(changes).await;
+        let outages = self.pins.follow_outages(|is_offline| self.notifier.set_offline(is_offline));
+        or(self.notifier.run(changes), outages).await;
     }
 
     /// Serves a connection until it ends, and then closes its notification handles.

@@ -251,7 +251,9 @@ pub(super) fn device_list_schema() -> Value {
     let line = json!({
         "name": string().doc("For example `GPIO17`."),
         "place": string().doc("The chip's label and the offset, such as `pinctrl-bcm2711:17`."),
+        "aliases": array_of(string()).doc("The line's other names and addresses."),
         "direction": string(),
+        "peripheral": boolean().doc("A UART, a bus or another peripheral may use the line."),
         "user": string().doc("The program that holds the line. Empty if the line is free."),
     });
     let board = json!({

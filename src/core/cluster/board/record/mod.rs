@@ -51,6 +51,7 @@ kinds! {
     GUARDS = "past/guards.json", Backup, Some("outputs stay off until this board has a quorum");
     PROGRAMS = "past/programs.json", Backup, Some("a renamed program counts as a new device");
     RENAMED = "past/*.renamed", Backup, Some("the renamed device may count as a new device");
+    CHIPS = "past/chips.json", Backup, Some("a line may be taken for that of another chip");
     LEFT_ON = "past/*.on", Backup, None;
     TIMED = "past/*.timed", Backup, None;
 
