@@ -72,8 +72,10 @@ fn the_last_level_of_an_offline_board_is_not_returned_as_current() {
     cluster.pause(1);
     cli.wait_for("gpio list", |list| list.contains("m1 is offline"));
 
-    let output = cli.run("gpio get m1/lamp -w json");
-    assert!(!output.is_success() && output.stdout.contains(r#""health":"away""#), "{output:?}");
+    for command in ["get", "why"] {
+        let output = cli.run(format!("gpio {command} m1/lamp -w json"));
+        assert!(!output.is_success() && output.stdout.contains(r#""health":"away""#), "{output:?}");
+    }
 
     assert_eq!(get(&cluster, "/kv/devices/m1/lamp").status, 404);
     let listing = get(&cluster, "/kv/devices/m1/?prefix");

@@ -25,7 +25,7 @@ use solder_device_logic::{
 use solder_process::CliResult;
 
 use super::automations::{describe_progress, with_readings};
-use super::get::DeviceReport;
+use super::get::{DeviceReport, require_online};
 use super::list::describe_cause;
 use super::own_board::{self, KnownDevices};
 use super::{conditions, limit, lookup, output_state, rounded_with_unit};
@@ -45,7 +45,10 @@ pub(super) async fn run(name: &str, session: &Session) -> CliResult {
     let output = &lookup(name, overview)?;
     let state = output_state(output, overview)?;
     let control = control_of(state);
-    session.printer().print(&Explanation { output, state, control, overview, has_all_boards })
+    session.printer().print(&Explanation { output, state, control, overview, has_all_boards })?;
+
+    // The text says that the state is the last known state, but the JSON is that of `gpio get`.
+    if session.style.format == Format::Json { require_online(output, state) } else { Ok(()) }
 }
 
 /// Returns `None` if the board is offline.
