@@ -3,11 +3,13 @@
 use std::thread;
 use std::time::Duration;
 
+use serde_json::json;
 use test_support::{Cli, Cluster, assert_contains, wait};
 
 use super::fixture::server::{DeviceServer, NOON};
 use super::fixture::{
-    install_recording_relay, read_key, recorded_levels, restart_with_config, wait_for_state,
+    install_recording_relay, read_key, recorded_levels, restart_with_config, wait_for_key,
+    wait_for_state,
 };
 use super::overload::serve_https;
 
@@ -158,4 +160,113 @@ fn an_output_returns_after_a_revocation_only_to_the_level_of_another_client() {
     }
     board.wait_for_state("bath/GPIO5", "on");
     assert_eq!(board.cli.ok("gpio get bath/heater"), "off\n");
+}
+
+/// Both switches are off, so a rule with the condition `m0/door off` wants its output on.
+const ROOM: &str = "
+[devices.door]
+virtual = true
+
+[devices.window]
+virtual = true
+
+[devices.heater]
+command = '$DIR/relay heater'
+";
+
+const GUEST: &str = "--device m0/heater --read-prefix devices/m0/";
+
+/// Returns a cluster whose board `m0` has `ROOM`.
+fn start_room(size: usize) -> Cluster {
+    let mut cluster = Cluster::with_voters(size);
+    install_recording_relay(cluster.server(0));
+    restart_with_config(&mut cluster, 0, ROOM);
+    serve_https(&mut cluster, size - 1);
+    wait_for_state(&cluster, "m0/heater", "off");
+    cluster
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_rules_and_overrides_of_a_token_for_single_devices_end_with_it() {
+    let cluster = start_room(1);
+    let owner = cluster.cli(0);
+    owner.ok("gpio rule m0/heater own --while 'm0/window on'");
+
+    for command in [
+        "gpio rule m0/heater mine --while 'm0/door off'",
+        "put devices/m0/heater/wire/m0/door 'follow invert'",
+        "gpio set m0/heater on --keep",
+        "gpio set m0/heater on --for 30d",
+    ] {
+        client_with_token(&owner, "guest", GUEST).ok(command);
+        wait_for_state(&cluster, "m0/heater", "on");
+
+        assert!(!owner.run("access revoke guest").stderr.contains("mine"));
+        wait_for_state(&cluster, "m0/heater", "off");
+    }
+
+    let heater = owner.json("gpio get m0/heater");
+    assert_eq!(heater["rules"], json!({"own": "on while m0/window on"}));
+    assert!(heater["wires"].is_null(), "{heater}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn what_others_have_set_up_outlasts_a_token() {
+    let cluster = start_room(1);
+    let owner = cluster.cli(0);
+    let guest = client_with_token(&owner, "guest", GUEST);
+    let script = client_with_token(&owner, "script", "--prefix devices/m0/");
+    script.ok("gpio rule m0/heater frost --while 'm0/window on'");
+    script.ok("gpio set m0/door on --keep");
+
+    for command in [
+        "gpio rule m0/heater frost --while 'm0/door on'",
+        "gpio rule m0/heater frost --pause",
+        "del devices/m0/heater/rule/frost",
+        "del --prefix devices/m0/heater/rule/",
+        "put devices/m0/heater/combine all",
+    ] {
+        assert_contains(&guest.fails(command), "only the rules that it has written");
+    }
+    let temporary = "put devices/m0/heater/rule/mine 'on while m0/door on' --ttl 1h";
+    assert_contains(&guest.fails(temporary), "cannot have another lease");
+
+    // The owner adopts a rule by writing it.
+    guest.ok("gpio rule m0/heater mine --while 'm0/door off'");
+    guest.ok("gpio rule m0/heater mine --while 'm0/door on'");
+    owner.ok("gpio rule m0/heater mine --while 'm0/door on'");
+    owner.ok("access revoke guest");
+    owner.ok("access revoke script");
+
+    assert_eq!(owner.json("gpio get m0/heater")["rules"].as_object().unwrap().len(), 2);
+    assert_eq!(owner.ok("gpio get m0/door"), "on\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rule_ends_with_its_token_after_a_rename_and_without_a_quorum() {
+    let mut cluster = start_room(3);
+    let guest = client_with_token(&cluster.cli(2), "guest", &format!("{GUEST} --ttl 20s"));
+    guest.ok("gpio rule m0/heater mine --while 'm0/door off'");
+    restart_with_config(&mut cluster, 0, &ROOM.replace("devices.heater", "devices.stove"));
+    wait_for_state(&cluster, "m0/stove", "on");
+
+    cluster.kill(1);
+    cluster.kill(2);
+    wait::until("the token expires", || {
+        recorded_levels(cluster.server(0), "heater").last().is_some_and(|level| level == "off")
+    });
+
+    let levels_before = recorded_levels(cluster.server(0), "heater").len();
+    cluster.kill(0);
+    cluster.spawn(0);
+    cluster.cli(0).wait_for("gpio get m0/stove", |state| state == "off\n");
+    cluster.spawn(1);
+    wait_for_state(&cluster, "m0/stove", "off");
+    wait_for_key(&cluster, "devices/m0/stove/rule/mine", "");
+
+    let levels = recorded_levels(cluster.server(0), "heater");
+    assert!(!levels[levels_before..].contains(&"on".to_owned()), "{levels:?}");
 }

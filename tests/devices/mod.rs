@@ -13,6 +13,7 @@ mod costs;
 #[cfg(feature = "gpio")]
 mod definitions;
 mod delayed_commands;
+mod deleted_outputs;
 mod display;
 mod drivers;
 mod editing;

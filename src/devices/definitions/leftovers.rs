@@ -1,33 +1,27 @@
-//! Handles the rules and limits that outlive a removed device.
+//! Tells the user about the rules and limits that outlive a removed device.
 //!
-//! The next device with its name may be other hardware, so the automations that switch it are
-//! paused. Its limit stays, because a limit switches nothing on. The rules that read the device
-//! also stay: one of them may raise an alarm while the device is unknown.
+//! The server pauses the automations that switch the device. Its limit stays, and so do the rules
+//! that read the device: one of them may raise an alarm while the device is unknown.
 
 use solder_device_logic::{Automation, DeviceName};
-use solder_process::{CliError, CliResult};
 
 use super::cleanup;
 use super::local_server::LocalServer;
 use super::stored_keys::{StoredKey, StoredKeys};
 use crate::suggestions::command_for;
 
-/// Pauses the automations of a removed device, and lists what still refers to it. Returns whether
-/// any automation was paused.
-pub(crate) async fn pause_and_list(device: &DeviceName, server: &LocalServer) -> bool {
+/// Lists what still refers to a removed device.
+pub(crate) async fn print_remaining(device: &DeviceName, server: &LocalServer) {
     let stored = match server.stored_keys().await {
         Ok(stored) => stored,
         Err(error) => {
             errln!("Warning: cannot check for rules that refer to {device}: {error}");
-            return false;
+            return;
         }
     };
 
-    let has_paused = pause(device, &stored, server).await.unwrap_or_else(|error| {
-        errln!("Warning: cannot pause the rules of {device}: {error}. Run this command again.");
-        false
-    });
-    if has_paused {
+    // Without a quorum, the store does not show the pause yet.
+    if automations_of(device, &stored).next().is_some() {
         errln!("Paused the rules and wires that switch {device}.");
     }
 
@@ -38,23 +32,6 @@ pub(crate) async fn pause_and_list(device: &DeviceName, server: &LocalServer) ->
              references:\n{script}"
         );
     }
-    has_paused
-}
-
-async fn pause(device: &DeviceName, stored: &StoredKeys, server: &LocalServer) -> CliResult<bool> {
-    let active: Vec<_> = automations_of(device, stored).filter(|(_, it)| !it.is_paused).collect();
-    if active.is_empty() {
-        return Ok(false);
-    }
-    if !server.has_quorum().await {
-        return Err(CliError::other("this board has no quorum"));
-    }
-
-    for (key, automation) in active {
-        let paused = Automation { is_paused: true, ..automation };
-        server.replace_value(key, &paused.to_string()).await?;
-    }
-    Ok(true)
 }
 
 /// Says what a new device has inherited from an earlier device with its name.

@@ -10,16 +10,15 @@ use solder_base::signal::within;
 use solder_base::system::{ListenAddress, act_as_owner, is_own_address};
 use solder_base::types::KeyRange;
 use solder_cli::Session;
-use solder_client::client::{Client, Endpoint, Options, equal};
-use solder_client::rpc::{CompareOperand, CompareTarget, TxnRequest};
+use solder_client::client::{Client, Endpoint, Options};
 use solder_cluster::board::record::BoardName;
 use solder_config::Settings;
 use solder_device_logic::{BoardList, Overview};
 use solder_process::systemd::Unit;
-use solder_process::{CliError, CliResult, store};
+use solder_process::{CliResult, store};
 
 use super::error::DefineError;
-use super::stored_keys::{StoredKey, StoredKeys};
+use super::stored_keys::StoredKeys;
 
 /// Long enough for an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -89,22 +88,6 @@ impl LocalServer {
         } else {
             StoredKeys::from_disk(&settings.data_dir)
         }
-    }
-
-    /// Fails if the key has changed since it was read.
-    pub(crate) async fn replace_value(&self, stored: &StoredKey, value: &str) -> CliResult {
-        let key = stored.output.key(&stored.part);
-        let old_value = CompareOperand::Value(stored.value.as_str().into());
-        let request = TxnRequest {
-            compare: vec![equal(&key, CompareTarget::Value, old_value)],
-            success: vec![store::put(key, value, 0)],
-            failure: Vec::new(),
-        };
-
-        if !self.client.txn(&request).await?.succeeded {
-            return Err(CliError::other(format!("another client has changed {}", stored.key())));
-        }
-        Ok(())
     }
 
     /// Lists the devices that the server runs, whatever its store says.

@@ -32,7 +32,9 @@ use solder_programs::{Program, ProgramRunner};
 use super::capacity::{CapacityMonitor, DeviceCounts};
 use super::clock::{ClockMonitor, unix_time_of_zero};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
+use super::deleted_outputs::DeletedOutputs;
 use super::encoded_map::EncodedMap;
+use super::ended_tokens::TokenMonitor;
 use super::gateway::CommandSender;
 use super::guard_file::GuardFile;
 use super::handle::{AgentInbox, AgentRequest, LevelMask, LocalCommand, ReportStats};
@@ -124,6 +126,7 @@ pub(super) struct DeviceAgent {
     pub(super) clock: ClockMonitor,
     capacity: CapacityMonitor,
     pub(super) retiring: Retiring,
+    tokens: TokenMonitor,
     /// The last seen value of `Cluster::is_current`: this board receives and applies the cluster's
     /// changes.
     is_current: bool,
@@ -139,6 +142,7 @@ pub(super) struct DeviceAgent {
 pub(super) struct KeyFeed {
     /// Moves the keys of renamed devices before the next snapshot.
     pub(super) migration: KeyMigration,
+    pub(super) deleted: DeletedOutputs,
     syncing: Option<Job<KeySnapshot>>,
     watch: Option<PacedWatch>,
     /// A snapshot has been read since the start.
@@ -189,6 +193,8 @@ impl DeviceAgent {
 
         // `plan` has the detected renames, and the keys as if they had already been moved.
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
+        let deleted = DeletedOutputs::load(&cluster, &data_dir).await;
+        deleted.update(&settings.devices, &plan.all_names).await;
         history.rename(&plan.names).await;
         let (known, known_outputs) = KnownOutputsFile::open(&cluster, &data_dir, &plan.names).await;
 
@@ -216,6 +222,7 @@ impl DeviceAgent {
             rows = rules.rows(cluster.incarnation(), guard_file.lines());
             restore::assume_earlier_runs(&mut outputs.newest, &settings, cluster.incarnation());
         }
+        deleted.pause_in(&mut rows);
         if outputs.lacked_store {
             let board = cluster.name();
             restore::outrank_disk(&mut outputs.newest, &settings, &board, &rows, guards.as_mut());
@@ -248,9 +255,11 @@ impl DeviceAgent {
             known,
             history,
             retiring: Retiring::default(),
+            tokens: TokenMonitor::default(),
             is_current: false,
             keys: KeyFeed {
                 migration,
+                deleted,
                 syncing: None,
                 watch: None,
                 has_synced: false,
@@ -278,7 +287,7 @@ impl DeviceAgent {
         self.controller.set_history_conflict(self.now(), self.cluster.has_history_conflict());
         self.controller.set_grace_periods(report_checks::grace_periods(&self.cluster));
         self.cluster.set_prompt_checks(self.controller.has_timed_failsafe());
-        ended_tokens::cancel_returns(&self.cluster, &mut self.controller);
+        self.tokens.enforce(self.now(), &self.cluster, &mut self.controller);
 
         loop {
             let effects = self.controller.poll(self.now());
@@ -342,8 +351,9 @@ impl DeviceAgent {
         self.keys.watch = None;
         let known = self.controller.limit_revisions().chain(self.keys.copy.revisions()).collect();
         let migration = self.keys.migration.clone();
+        let deleted = self.keys.deleted.clone();
         let snapshot =
-            sync::snapshot(self.cluster.clone(), migration, known, !self.keys.has_synced);
+            sync::snapshot(self.cluster.clone(), migration, deleted, known, !self.keys.has_synced);
         self.keys.syncing = Some(Box::pin(snapshot));
     }
 
@@ -554,8 +564,7 @@ impl DeviceAgent {
         let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
         let conflict = self.cluster.history_conflict_changed(self.cluster.has_history_conflict());
         let conflict = handle_with(conflict, |_, _, ()| ());
-        let token = ended_tokens::wait_for_ended_return(&self.cluster, &self.controller);
-        let token = handle_with(token, |_, _, ()| ());
+        let token = handle_with(self.tokens.changed(&self.cluster), |_, _, ()| ());
 
         // Completes when the board is cut off, or becomes current again.
         let cut_off = handle_with(self.cluster.wait_current(!self.is_current), |agent, now, ()| {
@@ -606,21 +615,19 @@ impl DeviceAgent {
         self.controller.set_current(if self.is_current { now } else { lost_at }, self.is_current);
     }
 
-    fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
+    fn keys_synced(&mut self, now: Duration, mut snapshot: KeySnapshot) {
         self.keys.watch = Some(PacedWatch::new(snapshot.watch));
         self.keys.has_synced = true;
+
+        // A token may have ended since the read.
+        snapshot.rows.retain(|row| !ended_tokens::has_ended(&self.cluster, row.lease));
         self.controller.synced(now, &snapshot.rows);
         self.rules_changed();
     }
 
     fn keys_changed(&mut self, now: Duration, rows: Option<Vec<KeyRow>>) {
-        // A command can arrive after its token has ended. The next snapshot withdraws it.
-        let is_startup = false;
-        let is_valid = |rows: &Vec<KeyRow>| {
-            ended_tokens::find_commands(&self.cluster, rows, is_startup).is_empty()
-        };
-
-        match rows.filter(is_valid) {
+        // A command or a rule can arrive after its token has ended. The next snapshot withdraws it.
+        match rows.filter(|rows| !ended_tokens::has_any_ended(&self.cluster, rows)) {
             Some(rows) => {
                 self.controller.keys_changed(now, &rows);
                 if edits_rules(&rows, &self.cluster.name()) {

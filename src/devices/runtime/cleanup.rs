@@ -4,13 +4,19 @@
 //! A board publishes its [`BoardList`], and the state and [`Report`](solder_device_logic::Report)
 //! of each device.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::blocking::unblock;
 use solder_base::types::txn::delete;
 use solder_base::types::{Error, KeyRange, TxnRequest};
+use solder_cluster::board::record::RULES;
 use solder_cluster::member::Cluster;
 use solder_device_logic::{BoardList, DeviceName, KeyPart};
+
+use super::deleted_outputs::DeletedOutputs;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -19,10 +25,22 @@ const DEVICE_KEYS_MAX: usize = 100;
 
 /// Deletes the list, the states and the reports that this board has published. Commands, rules,
 /// limits and counts stay, because the devices may be configured again.
-pub async fn delete_published_keys(cluster: Cluster) {
+///
+/// The rules are paused, unless the config still has devices and only turns GPIO off.
+pub async fn delete_published_keys(cluster: Cluster, data_dir: PathBuf, has_devices: bool) {
     cluster.wait_replayed().await;
 
-    while let Err(error) = try_delete(&cluster).await {
+    let deleted = DeletedOutputs::load(&cluster, &data_dir).await;
+    if !has_devices {
+        deleted.update(&BTreeMap::new(), &BTreeMap::new()).await;
+    }
+    if !deleted.is_empty()
+        && let Err(error) = unblock(move || RULES.file(&data_dir).remove()).await
+    {
+        log::warn!("cannot delete the spare copy of the rules: {error}. Check the disk");
+    }
+
+    while let Err(error) = try_delete(&cluster, &deleted).await {
         log::debug!("cannot delete the device keys of this board yet: {error}");
         Timer::after(RETRY_INTERVAL).await;
         // Wait until this board receives the cluster's changes.
@@ -30,7 +48,9 @@ pub async fn delete_published_keys(cluster: Cluster) {
     }
 }
 
-async fn try_delete(cluster: &Cluster) -> Result<(), Error> {
+async fn try_delete(cluster: &Cluster, deleted: &DeletedOutputs) -> Result<(), Error> {
+    deleted.pause_in_cluster().await?;
+
     let board = cluster.name();
     let list_key = BoardList::key(&board);
     let (rows, _) = cluster.read_local(KeyRange::single(list_key.clone())).await?;

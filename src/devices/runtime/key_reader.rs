@@ -1,5 +1,6 @@
 //! Reads and watches the keys under `devices/` in this board's own store. Everything passes through
-//! a `KeyFilter`, so no key can make a read fail.
+//! a `KeyFilter`, so no key can make a read fail. A read omits the rules that have ended with their
+//! access token, even if the store still has them.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +10,7 @@ use solder_cluster::member::{Cluster, WatchStream, into_events};
 use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow};
 use solder_mvcc::store::{RecordRef, RevRecord};
 
+use super::ended_tokens::has_ended;
 use super::key_filter::KeyFilter;
 
 /// Makes any number of reads, all at the revision of the first.
@@ -46,7 +48,7 @@ impl KeyReader {
     ) -> Result<Vec<RevRecord>, Error> {
         let mut records = Vec::new();
         let mut visit = |record: RecordRef<'_>| {
-            if is_needed(record.key) {
+            if is_needed(record.key) && !has_ended(&self.cluster, record.lease) {
                 records.extend(self.filter.admit(record));
             } else if is_list(record.key) {
                 // The filter needs every list, to know which devices exist.

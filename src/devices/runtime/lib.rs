@@ -22,6 +22,7 @@ mod cleanup;
 mod clock;
 mod command_result;
 pub mod dangling;
+mod deleted_outputs;
 mod encoded_map;
 mod ended_tokens;
 mod fail_safe;
@@ -66,6 +67,8 @@ pub use self::cleanup::delete_published_keys;
 pub use self::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
+pub use self::deleted_outputs::{pause_rules_of_member, record_deletion};
+pub use self::ended_tokens::delete_rules_of_ended_tokens;
 pub use self::fail_safe::{
     drive_named_to_safe_levels, drive_plain_to_safe_levels, drive_to_safe_levels, retire_programs,
 };

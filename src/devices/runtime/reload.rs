@@ -119,7 +119,8 @@ impl AgentHandle {
     }
 
     /// Replaces the retired devices, and adds the new devices. Returns once `reports` has them,
-    /// and the history has the new names.
+    /// the history has the new names, and a board with a quorum has paused the rules of deleted
+    /// outputs.
     pub async fn reconfigure(&self, new: DeviceSettings) {
         let devices = new.devices.clone();
         let Some(preparing) = self.call(|agent, _| agent.prepare(devices)).await else { return };
@@ -128,6 +129,15 @@ impl AgentHandle {
         let reconfigured = self.call(|agent, _| agent.reconfigure(new, preparation)).await;
         if let Some(moving_history) = reconfigured.flatten() {
             moving_history.await;
+        }
+
+        let pausing = |agent: &mut DeviceAgent, _| {
+            let keys = &agent.keys;
+            (!keys.deleted.is_empty()).then(|| (keys.migration.clone(), agent.cluster.clone()))
+        };
+        if let Some((migration, cluster)) = self.call(pausing).await.flatten() {
+            // The move follows the pause.
+            migration.settle(&cluster).await;
         }
     }
 }
@@ -173,6 +183,7 @@ impl DeviceAgent {
         let cluster = self.cluster.clone();
         let files = self.files.clone();
         let earlier_migration = self.keys.migration.clone();
+        let deleted = self.keys.deleted.clone();
 
         async move {
             let sensors = unblock(sensor_names).await;
@@ -186,7 +197,9 @@ impl DeviceAgent {
             }
 
             earlier_migration.settle(&cluster).await;
-            let (plan, migration) = key_migration::begin(&cluster, &new, &data_dir).await;
+            let (mut plan, migration) = key_migration::begin(&cluster, &new, &data_dir).await;
+            deleted.update(&new, &plan.all_names).await;
+            deleted.pause_in(&mut plan.rows);
             Preparation { rows: plan.rows, migration: Some(migration), sensors }
         }
     }
@@ -226,6 +239,8 @@ impl DeviceAgent {
         };
         self.configured = new.devices.keys().cloned().collect();
         self.devices.extend(new.devices);
+
+        self.controller.edit_rules(self.now(), |row| self.keys.deleted.paused(row));
         self.controller.reconfigure(self.now(), reconfiguration);
 
         // Listing the lines is slow, and a redefined counter misses pulses until it is open again.

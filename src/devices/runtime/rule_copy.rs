@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, KeyRev, LeaseId, scaled_timeout};
 use solder_cluster::board::record::{FileError, RULES};
-use solder_device_logic::{DeviceName, KeyPart, KeyRow};
+use solder_device_logic::{DeviceName, KeyPart, KeyRow, is_token_lease};
 
 use super::agent::DeviceAgent;
 
@@ -122,7 +122,8 @@ impl DeviceAgent {
 
     /// Updates the copy in memory, and returns whether it has changed.
     fn update_copy(&mut self) -> bool {
-        let rows = self.controller.rule_rows();
+        // The copy would outlive the token of such a rule.
+        let rows = self.controller.rule_rows().filter(|row| !is_token_lease(row.lease));
         let copy = RuleCopy::new(self.cluster.incarnation(), self.guard_file.lines(), rows);
         // An equal copy is replaced too, because only the new one shares the rows' memory.
         std::mem::replace(&mut self.keys.copy, copy) != self.keys.copy

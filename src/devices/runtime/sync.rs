@@ -14,6 +14,7 @@ use solder_cluster::member::{Cluster, StartedMember};
 use solder_device_logic::controller::{is_relevant, remote_inputs_of};
 use solder_device_logic::{BoardList, DeviceName, KeyPart, KeyRow};
 
+use super::deleted_outputs::DeletedOutputs;
 use super::ended_tokens;
 use super::key_migration::KeyMigration;
 use super::key_reader::{KeyReader, KeyWatch, key_row};
@@ -36,6 +37,7 @@ pub(super) struct KeySnapshot {
 pub(super) async fn snapshot(
     cluster: Cluster,
     migration: KeyMigration,
+    deleted: DeletedOutputs,
     known: Vec<(Bytes, i64)>,
     is_startup: bool,
 ) -> KeySnapshot {
@@ -47,7 +49,7 @@ pub(super) async fn snapshot(
         // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
         let was_stuck = migration.is_stuck();
-        let error = match read_valid(&cluster, &migration, &known, is_startup).await {
+        let error = match read_valid(&cluster, &migration, &deleted, &known, is_startup).await {
             Ok(snapshot) => {
                 cluster.clear(DEVICES_NOT_RUNNING);
                 return snapshot;
@@ -77,15 +79,16 @@ pub(super) async fn snapshot(
     }
 }
 
-/// Like `read`, but first withdraws the commands of access tokens that have ended.
+/// Like `read`, but withdraws the commands and rules of access tokens that have ended.
 async fn read_valid(
     cluster: &Cluster,
     migration: &KeyMigration,
+    deleted: &DeletedOutputs,
     known: &[(Bytes, i64)],
     is_startup: bool,
 ) -> Result<KeySnapshot, Error> {
     loop {
-        let mut snapshot = read(cluster, migration, known).await?;
+        let mut snapshot = read(cluster, migration, deleted, known).await?;
 
         let mut is_outdated = false;
         for command in ended_tokens::find_commands(cluster, &snapshot.rows, is_startup) {
@@ -94,21 +97,32 @@ async fn read_valid(
             command.remove_from(&mut snapshot.rows);
         }
         if !is_outdated {
+            // The snapshot lacks these rules in any case.
+            if let Err(error) = ended_tokens::delete_rules_of_ended_tokens(cluster).await {
+                log::debug!("cannot delete the rules of a token that has ended: {error}");
+            }
             return Ok(snapshot);
         }
     }
 }
 
 /// Reads this board's keys at the latest revision, and at the same revision the reports of the
-/// other boards' devices that its automations read. Keys of renamed devices are moved first.
+/// other boards' devices that its automations read. First, the rules of deleted outputs are paused,
+/// and the keys of renamed devices are moved.
 async fn read(
     cluster: &Cluster,
     migration: &KeyMigration,
+    deleted: &DeletedOutputs,
     known: &[(Bytes, i64)],
 ) -> Result<KeySnapshot, Error> {
     // Until this member is listed as started, other boards would take its reports for reports from
     // a backup (see `has_orphaned_reports`).
     cluster.wait_listed_as_started().await;
+    match deleted.pause_in_cluster().await {
+        // A store that rejects writes must not keep the other outputs from working.
+        Err(_) if cluster.alarm().is_some() => {}
+        result => result?,
+    }
     migration.finish(cluster).await?;
     cluster.read_barrier().await?;
 
@@ -116,6 +130,7 @@ async fn read(
     let mut reader = KeyReader::for_devices(cluster, migration.device_names());
     let records = reader.read_all(|key| is_relevant(&board, key)).await?;
     let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
+    deleted.pause_in(&mut rows);
 
     // A key that a damaged store hides looks like a key that someone has deleted.
     let revisions: BTreeMap<_, _> = rows.iter().map(|row| (&row.key, row.rev.main.0)).collect();

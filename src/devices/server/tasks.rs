@@ -20,6 +20,7 @@ use solder_daemon::{Bound, Executor, ReloadRefusal, Running, ServeError, Server}
 use solder_device_runtime::pigpio::{self, PinBackend, RemoteBoard};
 use solder_device_runtime::{
     AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, RetireError, View,
+    delete_published_keys,
 };
 
 use super::mqtt::MqttTask;
@@ -121,10 +122,10 @@ impl DeviceTasks {
         match settings.devices().cloned() {
             Some(local) => started.start_agent(local, &settings.data_dir),
             None => {
-                started.cleanup = Some(
-                    executor
-                        .spawn(solder_device_runtime::delete_published_keys(cluster).boxed_local()),
-                )
+                let has_devices = DeviceExtras::of(settings).has_tables;
+                let cleanup =
+                    delete_published_keys(cluster, settings.data_dir.clone(), has_devices);
+                started.cleanup = Some(executor.spawn(cleanup.boxed_local()));
             }
         }
         started.mqtt.subscribe(&started.view, settings, executor);

@@ -85,7 +85,8 @@ impl Section for Devices {
         let mqtt = integrations::mqtt(reader)?;
 
         settings.insert(devices);
-        settings.insert(DeviceExtras { pigpio, mqtt, mistakes });
+        let has_tables = !reader.tables(&TABLES).is_empty();
+        settings.insert(DeviceExtras { pigpio, mqtt, mistakes, has_tables });
         Ok(())
     }
 

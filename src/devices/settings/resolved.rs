@@ -32,6 +32,8 @@ pub struct DeviceExtras {
     pub mqtt: Option<Broker>,
     /// Each is also among the warnings of the settings.
     pub mistakes: Vec<SettingMistake>,
+    /// The config defines devices, even if GPIO is off.
+    pub has_tables: bool,
 }
 
 impl DeviceExtras {

@@ -101,14 +101,11 @@ fn the_rules_of_a_removed_output_do_not_switch_its_successor() {
     let cli = service.cli();
     cli.ok(ADD_LAMP);
     cli.ok("gpio rule kitchen/lamp home --while 'kitchen/away off'");
+    cli.ok("put devices/kitchen/lamp/wire/kitchen/away toggle");
     cli.ok("gpio limit kitchen/lamp --while 'kitchen/away off'");
 
     golden::assert_message("remove", &cli.run("gpio remove lamp").stderr);
     assert_eq!(cli.json("gpio remove lamp")["changed"], false);
-
-    // Repeating the command pauses what an interrupted command has left.
-    cli.ok("put devices/kitchen/lamp/wire/kitchen/away toggle");
-    assert_eq!(cli.json("gpio remove lamp")["changed"], true);
 
     golden::assert_message("add", &cli.run("gpio add lamp --line GPIO22 --output").stderr);
     let lamp = cli.json("gpio get kitchen/lamp");
@@ -362,4 +359,21 @@ fn points_out_a_setting_that_keeps_an_output_off_after_a_restart() {
     let (_, advice) = note.split_once("`sudo solder ").unwrap();
     let output = cli.run(advice.split('`').next().unwrap());
     assert!(output.is_success() && !output.stderr.contains("restart"), "{output:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_removal_pauses_the_rules_although_the_service_is_stopped() {
+    let service = start_with_devices("[devices.away]\nvirtual = true\n");
+    let cli = service.cli();
+    cli.ok(ADD_LAMP);
+    cli.ok("gpio rule kitchen/lamp home --while 'kitchen/away off'");
+
+    service.systemctl("stop");
+    cli.ok("gpio remove lamp");
+    cli.ok("gpio add lamp --line GPIO22 --output");
+    service.systemctl("restart");
+
+    cli.wait_for("get devices/kitchen/lamp/rule/home", |rule| rule.contains("paused"));
+    cli.wait_for("gpio get kitchen/lamp", |state| state == "off\n");
 }

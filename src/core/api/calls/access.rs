@@ -151,7 +151,7 @@ fn unknown_token(name: &str, delete_wires: bool) -> ApiError {
     let mut reason = format!("there is no access token {name:?}. See `solder access list`");
     if delete_wires {
         reason.push_str(
-            "\nIf it has expired, its rules still work. List them with `solder gpio automations`, \
+            "\nIf it has expired, its rules may still work. List them with `solder gpio automations`, \
              and remove them with `solder gpio rule OUTPUT NAME --remove`",
         );
     }

@@ -171,11 +171,6 @@ impl Access {
         !token.lease.is_none() && !token.has_known_end() && !has_kept_leader
     }
 
-    /// Waits until one of these tokens has expired or is revoked. Cancel-safe.
-    pub async fn wait_any_ended(&self, names: &[String]) {
-        self.waiters.wait_until(|| !names.iter().all(|name| self.is_token_valid(name))).await;
-    }
-
     /// The valid tokens [for single devices](Rights::is_for_single_devices) by name, each with the
     /// hash of its secret.
     pub fn single_device_tokens(&self) -> BTreeMap<String, [u8; 32]> {

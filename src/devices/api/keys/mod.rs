@@ -5,6 +5,7 @@ mod command_author;
 mod mistakes;
 pub(super) mod permissions;
 mod rule_limit;
+mod token_rules;
 pub(super) mod writes;
 
 use solder_api::auth::{Caller, Needs};
@@ -13,6 +14,7 @@ use solder_api::{Api, CheckedWrite, KeyRules};
 use solder_base::signal::Boxed;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::WireEnds;
+use solder_cluster::access::TokenGrant;
 use solder_cluster::auth::{Need, Rights};
 use solder_cluster::member::Applied;
 use solder_device_logic::{DEVICES, DeviceName, KeyPart, protected_from_write};
@@ -20,7 +22,7 @@ use solder_device_logic::{DEVICES, DeviceName, KeyPart, protected_from_write};
 use {
     super::routes,
     solder_api::codec::HandlerResult,
-    solder_base::types::{Error, PutRequest},
+    solder_base::types::{Error, NodeId, PutRequest},
     solder_http::Exchange,
 };
 
@@ -65,6 +67,15 @@ impl KeyRules for DeviceKeyRules {
         need: &'a Need,
     ) -> Boxed<'a, ApiResult> {
         Box::pin(permissions::check_reserved(api, client, need))
+    }
+
+    fn check_token<'a>(
+        &self,
+        api: &'a Api,
+        grant: &'a TokenGrant,
+        needs: &'a [Need],
+    ) -> Boxed<'a, ApiResult> {
+        Box::pin(token_rules::check_needs(api, grant, needs))
     }
 
     #[cfg(feature = "gpio")]
@@ -117,7 +128,16 @@ impl KeyRules for DeviceKeyRules {
 
     #[cfg(feature = "gpio")]
     fn withdraw_revoked<'a>(&self, api: &'a Api) -> Boxed<'a, Result<(), Error>> {
-        Box::pin(routes::withdraw_revoked_commands(api))
+        Box::pin(routes::withdraw_revoked(api))
+    }
+
+    #[cfg(feature = "gpio")]
+    fn prepare_removal<'a>(&self, api: &'a Api, member: NodeId) -> Boxed<'a, ()> {
+        Box::pin(async move {
+            if let Ok(view) = routes::view(api) {
+                solder_device_runtime::pause_rules_of_member(view.cluster(), member).await;
+            }
+        })
     }
 
     fn automations_in<'a>(

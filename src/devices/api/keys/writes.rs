@@ -3,6 +3,7 @@
 //! - A limit with a lease is rejected.
 //! - A put to the key with a device's state is rejected, and so is an invalid command. See
 //!   `mistakes`.
+//! - The rules of a token for single devices get that token's lease. See `token_rules`.
 //! - A new rule for a board that has too many is rejected. See `rule_limit`.
 //! - A command (a put to a device's key `set`) records its client. See `command_author`.
 //! - A command for the safe level gets through although the store is full, or this board is cut
@@ -18,7 +19,7 @@ use solder_device_logic::{DeviceName, KeyPart};
 
 use super::permissions::{COMMAND_BYTES_MAX, client_name};
 use super::rule_limit::RuleLimit;
-use super::{command_author, mistakes};
+use super::{command_author, mistakes, token_rules};
 #[cfg(feature = "gpio")]
 use crate::api::routes::propose_commands;
 
@@ -113,7 +114,7 @@ pub(super) async fn check_and_propose(
     api: &Api,
     caller: &Caller,
     rule_limit: &RuleLimit,
-    write: CheckedWrite,
+    mut write: CheckedWrite,
 ) -> ApiResult<Applied> {
     let writes = DeviceWrites::of(&write);
 
@@ -132,6 +133,7 @@ pub(super) async fn check_and_propose(
     }
     let _permit = if writes.has_automation {
         api.check_command(&write)?;
+        write = token_rules::attach(api, caller, write).await?;
         rule_limit.admit(&api.member, &write).await?
     } else {
         None

@@ -47,7 +47,7 @@ use solder_device_logic::{
 };
 use solder_device_runtime::{
     Command, CommandError, CommandReply, CommandRequest, CommandSender, Rejection, View, dangling,
-    parse_device_name,
+    delete_rules_of_ended_tokens, parse_device_name,
 };
 use solder_http::Exchange;
 
@@ -97,9 +97,11 @@ pub async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> Handle
     Ok(())
 }
 
-/// Withdraws the waiting commands of all access tokens that are no longer valid.
-pub(super) async fn withdraw_revoked_commands(api: &Api) -> Result<(), Error> {
+/// Withdraws the rules and the waiting commands that have ended with their access tokens.
+pub(super) async fn withdraw_revoked(api: &Api) -> Result<(), Error> {
     let Ok(view) = view(api) else { return Ok(()) };
+    delete_rules_of_ended_tokens(view.cluster()).await?;
+
     api.member.read_barrier().await?;
     let registry = view.read_stale().await?;
 

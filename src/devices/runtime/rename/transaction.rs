@@ -37,7 +37,7 @@ pub(super) fn build(
     list: Bytes,
 ) -> TxnRequest {
     let mut changes = KeyChanges::between(mapping, rows, moved);
-    changes.puts.insert(BoardList::key(mapping.identity.board), list);
+    changes.puts.insert(BoardList::key(mapping.identity.board), (list, LeaseId::NONE));
 
     // Delete all remaining keys under a former board name with one range.
     let former_ranges = mapping.former_boards().map(board_range).collect();
@@ -58,7 +58,7 @@ fn nest(ops: &[TxnOp]) -> Vec<TxnOp> {
 
 struct KeyChanges {
     /// Sorted by key, so `reason` is written before `set`, as in reports.
-    puts: BTreeMap<Bytes, Bytes>,
+    puts: BTreeMap<Bytes, (Bytes, LeaseId)>,
     deletes: BTreeSet<Bytes>,
 }
 
@@ -71,23 +71,21 @@ impl KeyChanges {
         for (key, row) in mapping.changed_rows(moved) {
             let Some((device, part)) = DeviceName::from_key(key) else { continue };
             match part {
-                KeyPart::Wire(_)
-                | KeyPart::Label
-                | KeyPart::Rule(_)
-                | KeyPart::Schedule
-                | KeyPart::Limit
-                | KeyPart::Combine
-                | KeyPart::Saved => {
-                    puts.insert(key.clone(), mapping.new_value(row));
+                // A rule that would have ended must still end.
+                KeyPart::Wire(_) | KeyPart::Rule(_) | KeyPart::Schedule => {
+                    puts.insert(key.clone(), (mapping.new_value(row), row.lease));
+                }
+                KeyPart::Label | KeyPart::Limit | KeyPart::Combine | KeyPart::Saved => {
+                    puts.insert(key.clone(), (mapping.new_value(row), LeaseId::NONE));
                 }
                 KeyPart::Set if row.lease.is_none() => {
                     let reason_key = device.key(&KeyPart::Reason);
                     let old_reason = moved.get(&reason_key).copied();
                     let handled = handled_at_start(mapping, &device);
                     if let Some(reason) = acknowledgement(row, old_reason, handled) {
-                        puts.insert(reason_key, reason);
+                        puts.insert(reason_key, (reason, LeaseId::NONE));
                     }
-                    puts.insert(key.clone(), row.value.clone());
+                    puts.insert(key.clone(), (row.value.clone(), LeaseId::NONE));
                 }
                 // A leased command is too old by now, so it is dropped, along with any command that
                 // it would replace. The board writes the resulting level.
@@ -112,8 +110,8 @@ impl KeyChanges {
         }
         ops.extend(deleted_ranges.into_iter().map(delete));
 
-        for (key, value) in self.puts {
-            ops.push(put(key, value, LeaseId::NONE));
+        for (key, (value, lease)) in self.puts {
+            ops.push(put(key, value, lease));
         }
         ops
     }

@@ -1,7 +1,8 @@
 //! `solder access revoke`: revokes an access token, and deals with the rules that outlive it.
 //!
-//! The API calls every rule, wire and schedule a *wire*. Solder does not record who wrote a rule,
-//! so it can only list all rules of the outputs that a token could change.
+//! The API calls every rule, wire and schedule a *wire*. Only the rules of a token for single
+//! devices end with it. Solder does not record who wrote the others, so it can only list all rules
+//! of the outputs that a token could control.
 
 use serde::Serialize;
 use solder_client::client::ClientError;

@@ -57,6 +57,7 @@ kinds! {
 
     NAME = "past/name.toml", Board, Some("the board may join under its hostname");
     JOINED = "past/joined.json", Board, Some("the board forgets the hosts and mDNS of its join URL");
+    DEFINED = "past/defined.json", Board, Some("a deleted output's rules may not be paused");
     DRAINS = "past/drains.json", Board, Some("drains from before a restore or join end");
     EXPIRED = "past/expired-tokens", Board, Some("tokens that expire are rejected until a quorum");
     WEAR = "past/wear.json", Board, Some("the measurement of wear starts again");

@@ -1,9 +1,10 @@
-//! `gpio remove`: deletes a device's file on this board, and pauses its rules.
+//! `gpio remove`: deletes a device's file on this board. The server then pauses its rules.
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_device_logic::DeviceName;
-use solder_process::CliResult;
+use solder_device_runtime::record_deletion;
+use solder_process::{CliError, CliResult};
 
 use super::parse_name;
 use crate::definitions::files::ServiceFiles;
@@ -55,6 +56,10 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
 
     let running = files.unit.is_running;
     let removed = other_file.is_none();
+    if removed && !running {
+        record_deletion(&settings.data_dir, &file.name)
+            .map_err(|error| CliError::file(&settings.data_dir, &error))?;
+    }
     files.commit(&file)?;
 
     let device = DeviceName::new(&server.board, &file.name);
@@ -68,13 +73,12 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     session.printer().print_change(&report, true)?;
 
     if running && removed {
-        leftovers::pause_and_list(&device, &server).await;
+        leftovers::print_remaining(&device, &server).await;
     }
     Ok(())
 }
 
-/// Handles a device without a file. An earlier command may have been interrupted before its reload,
-/// or before it had paused the rules.
+/// Handles a device without a file. An earlier command may have been interrupted before its reload.
 async fn finish_removal(
     files: &ServiceFiles,
     board: Option<&str>,
@@ -95,9 +99,9 @@ async fn finish_removal(
     }
 
     let after = if before == Some(false) { before } else { runs_device().await };
-    let mut changed = before == Some(true) && after != Some(true);
-    if running && after == Some(false) {
-        changed |= leftovers::pause_and_list(&DeviceName::new(&server.board, name), &server).await;
+    let changed = before == Some(true) && after != Some(true);
+    if changed {
+        leftovers::print_remaining(&DeviceName::new(&server.board, name), &server).await;
     }
 
     let report = RemoveReport { device, path: None, running, removed: true, defined_in: None };
