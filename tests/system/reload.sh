@@ -141,15 +141,15 @@ test_invalid_reloads() {
     expect_relay new on
 }
 
-# Every command that would apply an edited unit must name the limits that read the sensor, and ask.
-test_new_unit() {
+# Every command that would apply an edited scale must name the limits that read the sensor, and ask.
+test_new_scale() {
     local command
-    say '== a new unit in a config file'
+    say '== a new scale in a config file'
     define_sensor outside 'echo -10'
     run "echo 'unit = \"°C\"' >>$conf_d/outside.toml; solder gpio add fountain --virtual"
     soon 'may be on only' $shed solder gpio limit shed/fountain --while 'shed/outside above 2°C'
 
-    run "sed -i s/°C/°F/ $conf_d/outside.toml"
+    run "echo 'scale = 2' >>$conf_d/outside.toml"
     for command in reload 'gpio add other --virtual' 'gpio remove fountain'; do
         expect 'shed/fountain, limit' $shed sh -c "! echo n | script -qec 'solder $command' /dev/null"
         soon '-10 °C' $shed solder gpio get shed/outside
@@ -159,7 +159,7 @@ test_new_unit() {
     expect 'would also apply that edit' $shed sh -c '! solder gpio add other --virtual'
     soon '-10 °C' $shed solder gpio get shed/outside
     expect 'shed/fountain, limit' $shed solder reload
-    soon '-10 °F' $shed solder gpio get shed/outside
+    soon '-20 °C' $shed solder gpio get shed/outside
     run "solder gpio limit shed/fountain --remove; solder gpio remove fountain; solder gpio remove outside"
 }
 
@@ -350,7 +350,7 @@ run "cp $relays/heater /root/heater"
 test_valid_reloads
 test_invalid_reloads
 test_mistakes
-test_new_unit
+test_new_scale
 test_programs
 test_killed_reload_command retiring old
 test_killed_reload_command before-commit old

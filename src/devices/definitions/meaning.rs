@@ -1,11 +1,11 @@
 //! Warns before a new definition changes what a device's values mean.
 //!
-//! Rules and limits store plain numbers and states. After a thermometer has changed from °C to °F,
-//! a limit that was written as `above 2°C` lets a pump run in a hard frost.
+//! A condition notices a new unit. But a new `scale`, `offset` or `active-low` is usually a
+//! correction, after which the conditions mean what their author intended. Only the user can tell.
 
 use solder_cli::{Session, prompt, sections};
 use solder_config::Settings;
-use solder_device_logic::{DeviceName, KeyPart, Quantity, describe_stored};
+use solder_device_logic::{DeviceName, KeyPart, describe_stored, is_unit_replaced};
 use solder_device_runtime::DeviceConfig;
 use solder_process::CliResult;
 use solder_process::systemd::Unit;
@@ -110,13 +110,16 @@ fn find_redefinitions<'a>(old: &'a Settings, new: &Settings) -> Vec<Redefinition
 }
 
 fn changed_keys(old: &DeviceConfig, new: &DeviceConfig) -> Vec<&'static str> {
+    if is_unit_replaced(old.unit(), Some(new.unit())) {
+        return Vec::new();
+    }
+
     let (old_scale, old_offset) = old.calibration();
     let (scale, offset) = new.calibration();
     // An inverted output has its own warning, and a counter counts either edge equally often.
     let is_switch = !new.is_output() && new.counter.is_none();
 
     let changes = [
-        ("unit", !Quantity::is_same_unit(old.unit(), new.unit())),
         ("scale", old_scale != scale),
         ("offset", old_offset != offset),
         ("active-low", is_switch && old.is_active_low != new.is_active_low),

@@ -19,10 +19,12 @@ use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::order::move_to_back;
 
+use super::action::excerpt;
 use super::condition::{parse_conditions, parse_level_test, split_at_while, write_windows};
+use super::unit::split_unit;
 use super::{
-    AutomationError, Bound, Comparison, ConditionTimer, DeviceName, IfUnknown, KeyPart, Rule,
-    RuleCondition, RuleOptions, Shared, Test, Threshold, Trigger, Window, Wire,
+    AutomationError, ConditionTimer, DeviceName, IfUnknown, KeyPart, Rule, RuleCondition,
+    RuleOptions, Shared, Test, Threshold, Trigger, Window, Wire,
 };
 
 /// Limits the work of finding the next change.
@@ -77,6 +79,7 @@ impl Automation {
             None => (text, Vec::new()),
         };
 
+        let (rule_text, unit) = split_unit(rule_text);
         let lowercase = rule_text.to_ascii_lowercase();
         let mut rule_text = lowercase.as_str();
         let mut is_paused = false;
@@ -86,6 +89,11 @@ impl Automation {
         }
 
         match Form::parse(part, rule_text)? {
+            Form::Threshold(threshold) => {
+                let form = Form::Threshold(Threshold { unit, ..threshold });
+                Ok(Automation { form, conditions, is_paused })
+            }
+            _ if unit.is_some() => Err(AutomationError::InvalidRule { excerpt: excerpt(text) }),
             Form::Schedule(windows) if windows.len() > WINDOWS_MAX => {
                 Err(AutomationError::TooManyWindows)
             }
@@ -140,15 +148,9 @@ fn wire_rule(wire: &Wire, input: &DeviceName) -> Option<Rule> {
 }
 
 fn threshold_rule(threshold: &Threshold, sensor: &DeviceName) -> Rule {
-    let comparison = Comparison {
-        device: sensor.clone(),
-        is_below: threshold.is_below,
-        start: Bound::fixed(threshold.start),
-        end: Bound::fixed(threshold.end),
-    };
     Rule {
         options: RuleOptions { if_unknown: threshold.if_unknown, ..RuleOptions::default() },
-        conditions: vec![Test::Value(Box::new(comparison)).into()],
+        conditions: vec![Test::Value(Box::new(threshold.comparison(sensor))).into()],
         min_on: threshold.min_on,
         min_off: threshold.min_off,
     }
@@ -200,6 +202,7 @@ fn write_conditions(f: &mut fmt::Formatter<'_>, conditions: &[RuleCondition]) ->
 
     // `0` and `1` are levels, but `0.0` and `1.0` are not.
     if let [RuleCondition { test: Test::Value(comparison), timer: None }] = conditions
+        && comparison.unit.is_none()
         && let Some((_, 0.0 | 1.0)) = comparison.fixed_bounds()
     {
         f.write_str(".0")?;

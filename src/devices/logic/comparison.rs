@@ -12,6 +12,7 @@ use solder_base::input;
 
 use super::action::excerpt;
 use super::condition::{parse_device, split_at_last};
+use super::unit::{UNIT_SEPARATOR, split_unit};
 use super::{AutomationError, DeviceName, Number};
 
 /// Becomes true when the device's value passes `start`, and false when it returns to `end`.
@@ -23,6 +24,8 @@ pub struct Comparison {
     /// If this equals `start`, the gap of a virtual number applies. See
     /// [`Comparison::gap_devices`].
     pub end: Bound,
+    /// The unit that all of its devices must have. See the module `unit`.
+    pub unit: Option<String>,
 }
 
 /// A fixed number, or the value of a device plus that number.
@@ -40,19 +43,21 @@ impl Comparison {
             return None;
         }
 
+        let (text, unit) = split_unit(text);
         let sides = [(true, " below "), (false, " above ")];
         let candidates = sides.into_iter().filter_map(|(is_below, word)| {
             let (name, bounds) = split_at_last(text, word)?;
             Some((parse_device(name)?, is_below, bounds))
         });
         let (device, is_below, bounds) = candidates.min_by_key(|(_, _, bounds)| bounds.len())?;
-        Some(Comparison::with_bounds(device, is_below, bounds))
+        Some(Comparison::with_bounds(device, is_below, bounds, unit))
     }
 
     fn with_bounds(
         device: DeviceName,
         is_below: bool,
         bounds: &str,
+        unit: Option<String>,
     ) -> Result<Comparison, AutomationError> {
         let (start, end) = split_at_last(bounds, " until ").unwrap_or((bounds, bounds));
         let start = Bound::parse(start)?;
@@ -63,7 +68,12 @@ impl Comparison {
         if is_reversed && start.device == end.device {
             return Err(AutomationError::reversed_hysteresis(is_below, &start, &end));
         }
-        Ok(Comparison { device, is_below, start, end })
+        Ok(Comparison { device, is_below, start, end, unit })
+    }
+
+    /// Its device, and those in its bounds.
+    pub fn devices(&self) -> impl Iterator<Item = &DeviceName> {
+        [&self.device].into_iter().chain(self.references())
     }
 
     /// The devices in its bounds.
@@ -90,6 +100,9 @@ impl fmt::Display for Comparison {
         write!(f, "{} {side} {}", self.device, self.start)?;
         if self.end != self.start {
             write!(f, " until {}", self.end)?;
+        }
+        if let Some(unit) = &self.unit {
+            write!(f, "{UNIT_SEPARATOR}{unit}")?;
         }
         Ok(())
     }

@@ -109,6 +109,14 @@ impl RuleCondition {
         if let Test::Value(comparison) = &self.test { Some(comparison) } else { None }
     }
 
+    pub fn without_unit(&self) -> RuleCondition {
+        let mut condition = self.clone();
+        if let Test::Value(comparison) = &mut condition.test {
+            comparison.unit = None;
+        }
+        condition
+    }
+
     pub fn windows(&self) -> Option<&[Window]> {
         if let Test::Windows(windows) = &self.test { Some(windows) } else { None }
     }
@@ -119,8 +127,9 @@ impl RuleCondition {
             _ if matches!(self.timer, Some(ConditionTimer::Within(_))) => return None,
             Test::Level { device, is_on } => Test::Level { device: device.clone(), is_on: !is_on },
             Test::Value(comparison) => {
-                let Comparison { device, is_below, start, end } = (**comparison).clone();
-                let opposite = Comparison { device, is_below: !is_below, start: end, end: start };
+                let Comparison { device, is_below, start, end, unit } = (**comparison).clone();
+                let opposite =
+                    Comparison { device, is_below: !is_below, start: end, end: start, unit };
                 Test::Value(Box::new(opposite))
             }
             Test::Windows(windows) => {

@@ -72,6 +72,7 @@ mod tests;
 mod threshold;
 mod token_client;
 mod trust;
+mod unit;
 mod wire;
 mod wiring;
 
@@ -112,5 +113,6 @@ pub use self::suspicion::{AmbiguousWindow, Suspicion};
 pub use self::threshold::Threshold;
 pub use self::token_client::{client_of_token, is_token_lease, lease_of_token, token_of_client};
 pub use self::trust::Trust;
+pub use self::unit::{OldUnits, UnitId, is_unit_replaced, remember_units, replace_units};
 pub use self::wire::{Gesture, IfUnknown, Trigger, Wire};
 pub use self::wiring::WiringError;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{AutomationError, InvalidCommand};
+use super::{AutomationError, InvalidCommand, ListedDevice, is_unit_replaced};
 
 /// Up to this magnitude, an `f64` holds every whole number exactly.
 const MAGNITUDE_MAX: f64 = 1e15;
@@ -71,5 +71,29 @@ impl NumberRange {
             return Err(InvalidCommand::OutOfRange { value, min: self.min, max: self.max });
         }
         Ok(())
+    }
+}
+
+/// What the key `saved` says about a set point.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct SavedValue {
+    value: Number,
+    #[serde(default)]
+    unit: String,
+}
+
+impl SavedValue {
+    /// Returns `None` if the saved state has no value.
+    pub(crate) fn parse(json: &[u8]) -> Option<SavedValue> {
+        serde_json::from_slice(json).ok()
+    }
+
+    /// The value of a set point, as its board would restore it. `None`: the value is unknown, or
+    /// the device is not a set point.
+    pub(crate) fn restore(saved: Option<&SavedValue>, device: &ListedDevice) -> Option<Number> {
+        if saved.is_some_and(|saved| is_unit_replaced(&saved.unit, Some(&device.unit))) {
+            return None;
+        }
+        device.set_point(saved.map(|saved| saved.value))
     }
 }

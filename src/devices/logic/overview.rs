@@ -9,8 +9,9 @@ use super::report::is_zero;
 use super::rule::RULES_MAX;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
-    Automation, BoardList, Combine, DeviceKind, DeviceName, DeviceRegistry, DeviceState,
-    FeedbackIndex, Form, KeyPart, Level, Limit, ListedLine, NumberRange, PendingLevel, WiringError,
+    Automation, BoardList, Combine, Comparison, DeviceKind, DeviceName, DeviceRegistry,
+    DeviceState, FeedbackIndex, Form, KeyPart, Level, Limit, ListedLine, NumberRange, PendingLevel,
+    UnitId, WiringError,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -248,12 +249,30 @@ impl Overview {
         feedback.check(state, (output, part, value))
     }
 
-    /// Explains why an output's stored limit distrusts a device, although its state may be known.
+    /// Explains the conditions of an output that are unknown, although their devices may be known.
     pub fn wiring_errors(&self, output: &DeviceName) -> Vec<WiringError> {
-        let state = self.devices.get(&output.to_string());
-        let limit = state.and_then(|state| Limit::parse(state.limit.as_ref()?).ok());
+        let Some(state) = self.devices.get(&output.to_string()) else { return Vec::new() };
+        let limit = state.limit.as_ref().and_then(|limit| Limit::parse(limit).ok());
         let check = WiringCheck { inventory: self, output };
-        Vec::from_iter(limit.and_then(|limit| check.senders(&limit).err()))
+
+        let mut errors = Vec::from_iter(limit.as_ref().and_then(|it| check.senders(it).err()));
+        let of_rules = state.active_rules().flat_map(|(_, rule)| rule.conditions);
+        for condition in limit.into_iter().flat_map(|limit| limit.conditions).chain(of_rules) {
+            if let Some(Err(error)) = condition.comparison().map(|it| check.unit(it))
+                && !errors.contains(&error)
+            {
+                errors.push(error);
+            }
+        }
+        errors
+    }
+
+    /// Returns the unit of a comparison's devices, if they all have the same.
+    pub fn common_unit(&self, comparison: &Comparison) -> Option<String> {
+        let unit = self.unit(&comparison.device).filter(|unit| !unit.trim().is_empty())?;
+        let has_unit =
+            |device| self.unit(device).is_some_and(|it| UnitId::of(&it) == UnitId::of(&unit));
+        comparison.references().all(has_unit).then_some(unit)
     }
 
     /// Checks that the device is an output.
@@ -288,6 +307,10 @@ impl Inventory for Overview {
 
     fn range(&self, device: &DeviceName) -> Option<NumberRange> {
         self.devices.get(&device.to_string())?.number
+    }
+
+    fn unit(&self, device: &DeviceName) -> Option<String> {
+        Some(self.devices.get(&device.to_string())?.unit.clone())
     }
 
     fn outliving_sender(&self, device: &DeviceName) -> Option<DeviceState> {

@@ -77,11 +77,12 @@ fn describe_condition(RuleCondition { test, timer }: &RuleCondition) -> String {
         Test::Windows(_) => return format!("the time is {test}"),
         Test::Level { device, is_on } => (device, Level::from(*is_on).to_string(), String::new()),
         Test::Value(comparison) => {
-            let Comparison { device, is_below, start, end } = &**comparison;
+            let Comparison { device, is_below, start, end, unit } = &**comparison;
+            let unit = unit.as_ref().map(|unit| format!(" in {unit}")).unwrap_or_default();
             let (side, verb) = if *is_below { ("below", "rises") } else { ("above", "falls") };
             let end =
                 if end == start { String::new() } else { format!(" (until it {verb} to {end})") };
-            (device, format!("{side} {start}"), end)
+            (device, format!("{side} {start}{unit}"), end)
         }
     };
 

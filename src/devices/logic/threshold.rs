@@ -8,13 +8,14 @@ use std::time::Duration;
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{AutomationError, Bound, IfUnknown, Number};
+use super::unit::UNIT_SEPARATOR;
+use super::{AutomationError, Bound, Comparison, DeviceName, IfUnknown, Number};
 
 const OPTIONS: [&str; 6] = ["below", "above", "until", "min-on", "min-off", "if-unknown"];
 
 /// Switches the output on when a sensor's value passes `start`, and off again when the value
 /// returns to `end`.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Threshold {
     pub is_below: bool,
     pub start: f64,
@@ -22,6 +23,8 @@ pub struct Threshold {
     pub min_on: Duration,
     pub min_off: Duration,
     pub if_unknown: IfUnknown,
+    /// See [`Comparison::unit`].
+    pub unit: Option<String>,
 }
 
 impl Threshold {
@@ -44,10 +47,21 @@ impl Threshold {
             min_on: Duration::ZERO,
             min_off: Duration::ZERO,
             if_unknown: IfUnknown::Off,
+            unit: None,
         })
     }
 
-    /// Parses the text form, which must be in lower case.
+    pub(super) fn comparison(&self, sensor: &DeviceName) -> Comparison {
+        Comparison {
+            device: sensor.clone(),
+            is_below: self.is_below,
+            start: Bound::fixed(self.start),
+            end: Bound::fixed(self.end),
+            unit: self.unit.clone(),
+        }
+    }
+
+    /// Parses the text form, which must be in lower case, and without its unit.
     pub(super) fn parse(text: &str) -> Result<Threshold, AutomationError> {
         let options = parse_options(text)?;
 
@@ -84,6 +98,9 @@ impl fmt::Display for Threshold {
 
         if self.if_unknown != IfUnknown::Off {
             write!(f, " if-unknown {}", self.if_unknown)?;
+        }
+        if let Some(unit) = &self.unit {
+            write!(f, "{UNIT_SEPARATOR}{unit}")?;
         }
         Ok(())
     }

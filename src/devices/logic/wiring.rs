@@ -9,8 +9,8 @@ use super::condition::CONDITIONS_MAX;
 use super::cycles::Cycles;
 use super::rule::{BOARD_RULES_MAX, RULES_MAX};
 use super::{
-    Automation, Combine, DeviceKind, DeviceName, DeviceState, Form, KeyPart, Level, Limit,
-    NumberRange, RuleCondition, Test, Window,
+    Automation, Combine, Comparison, DeviceKind, DeviceName, DeviceState, Form, KeyPart, Level,
+    Limit, NumberRange, RuleCondition, Test, UnitId, Window,
 };
 
 /// Why a rule, a limit or a command does not fit.
@@ -75,6 +75,12 @@ pub enum WiringError {
     TooManyConditions,
     #[error("{0} is compared with itself: compare it with a number or another device")]
     ComparedWithItself(DeviceName),
+    #[error(
+        "a condition on {device} is in {unit}, but that device now has {}. Convert the condition's \
+         numbers, and write it again",
+        describe_unit(.device_unit)
+    )]
+    OtherUnit { device: DeviceName, unit: String, device_unit: String },
     /// The limit reads this switch, either directly or through virtual switches.
     #[error(
         "a limit cannot rely on {0}, which keeps its last state if its MQTT sender dies. Set \
@@ -122,6 +128,9 @@ pub(super) trait Inventory {
     /// Returns `None` unless the device is a virtual number.
     fn range(&self, device: &DeviceName) -> Option<NumberRange>;
 
+    /// Returns `None` if the device is not known.
+    fn unit(&self, device: &DeviceName) -> Option<String>;
+
     /// Returns the state of a device that has `DeviceState::outlives_sender`.
     fn outliving_sender(&self, device: &DeviceName) -> Option<DeviceState>;
 
@@ -147,6 +156,9 @@ impl WiringCheck<'_> {
     ) -> Result<(), WiringError> {
         if let Some(input) = part.input() {
             self.input_kind(input, &automation.form)?;
+            if let Form::Threshold(threshold) = &automation.form {
+                self.unit(&threshold.comparison(input))?;
+            }
         }
         self.output_kind()?;
 
@@ -271,7 +283,21 @@ impl WiringCheck<'_> {
         }
         condition
             .devices()
-            .try_for_each(|device| self.condition_device(&condition.test, device.clone()))
+            .try_for_each(|device| self.condition_device(&condition.test, device.clone()))?;
+        condition.comparison().map_or(Ok(()), |comparison| self.unit(comparison))
+    }
+
+    pub(super) fn unit(&self, comparison: &Comparison) -> Result<(), WiringError> {
+        let Some(unit) = &comparison.unit else { return Ok(()) };
+        for device in comparison.devices() {
+            if let Some(device_unit) = self.inventory.unit(device)
+                && UnitId::of(&device_unit) != UnitId::of(unit)
+            {
+                let (device, unit) = (device.clone(), unit.clone());
+                return Err(WiringError::OtherUnit { device, unit, device_unit });
+            }
+        }
+        Ok(())
     }
 
     fn condition_device(&self, test: &Test, device: DeviceName) -> Result<(), WiringError> {
@@ -297,6 +323,10 @@ impl WiringCheck<'_> {
         }
         Ok(())
     }
+}
+
+fn describe_unit(unit: &str) -> String {
+    if unit.is_empty() { "no unit".to_owned() } else { format!("the unit {unit}") }
 }
 
 pub(super) fn format_path(devices: &[DeviceName]) -> String {

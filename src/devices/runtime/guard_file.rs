@@ -15,7 +15,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use solder_cluster::board::record::{CheckedFile, FileError, GUARDS};
 use solder_device_logic::controller::{Guard, Guards};
-use solder_device_logic::{DeviceName, KeyPart, KeyRow};
+use solder_device_logic::{DeviceName, KeyPart, KeyRow, remember_units};
 
 use super::program_file::argument_checksums;
 use super::rename::RenamePlan;
@@ -93,6 +93,12 @@ impl GuardFile {
         let mut guards = self.rename_outputs(entries, &plan.all_names);
         if plan.request.is_some() {
             copy_renamed_limits(&mut guards, board, &plan.rows);
+        }
+        // A guard may be newer than this board's store.
+        for limit in guards.values_mut().filter_map(|guard| guard.limit.as_mut()) {
+            if let Some(with_units) = remember_units(&KeyPart::Limit, limit, &plan.old_units) {
+                *limit = with_units;
+            }
         }
 
         // Once the cluster has the new names, a later start can no longer detect the renames.

@@ -52,7 +52,7 @@ pub(super) struct KeyMigration {
 enum MoveState {
     Pending,
     /// The last attempt was too large for one transaction, and cannot be skipped, because an output
-    /// would lose its limit.
+    /// would lose its limit, or read a device in the wrong unit.
     Stuck,
     /// The keys were moved, the move was skipped, or there was nothing to move.
     Done,
@@ -156,7 +156,7 @@ impl KeyMigration {
                 Ok(committed) if committed.succeeded => return Ok(()),
                 // A key has changed since it was read, so plan again.
                 Ok(_) => {}
-                Err(error) if is_too_large(&error) && plan.moves_limit => {
+                Err(error) if is_too_large(&error) && plan.is_required => {
                     self.state.set(MoveState::Stuck);
                     return Err(error);
                 }

@@ -23,7 +23,7 @@ use solder_backup::file::reject_directory;
 use solder_base::types::{Bytes, is_private};
 use solder_cli::{ClientNeeds, Session, os_bytes, reject_stdin};
 use solder_device_logic::controller::SavedState;
-use solder_device_logic::{DeviceName, KeyPart};
+use solder_device_logic::{DeviceName, KeyPart, Overview, replace_units};
 use solder_process::{CliError, CliResult, go};
 
 use self::file::ExportFile;
@@ -107,8 +107,22 @@ fn note_set_points(stored: &StoredKeys) {
 }
 
 fn configuration(stored: StoredKeys) -> BTreeMap<Bytes, Bytes> {
-    let exported = stored.into_iter().filter(|(key, stored)| stored.is_configuration(key));
-    exported.map(|(key, stored)| (key, stored.value)).collect()
+    let overview = source::overview(&stored);
+    let mut keys = BTreeMap::new();
+    for (key, stored) in stored.into_iter().filter(|(key, stored)| stored.is_configuration(key)) {
+        let value = with_units(&key, &stored.value, &overview).map_or(stored.value, Bytes::from);
+        keys.insert(key, value);
+    }
+    keys
+}
+
+/// Adds its unit to each comparison, because the devices may have other units at the import.
+fn with_units(key: &[u8], value: &[u8], overview: &Overview) -> Option<Vec<u8>> {
+    let (_, part) = DeviceName::from_key(key)?;
+    let text = replace_units(&part, str::from_utf8(value).ok()?, |comparison| {
+        comparison.unit.clone().or_else(|| overview.common_unit(comparison))
+    });
+    text.map(String::into_bytes)
 }
 
 /// Formats a number with its noun: "1 key" or "2 keys".

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use solder_base::types::{Bytes, KeyRange, is_private};
+use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, is_private};
 use solder_cli::Session;
 use solder_client::client::{Client, ClientError};
+use solder_device_logic::{DEVICES, DeviceRegistry, KeyRow, Overview};
 use solder_process::store::{self, RangeCursor};
 use solder_process::{CliResult, Progress};
 use solder_replica::snapshot::{Block, BlockReader, BlockSource, SnapshotError};
@@ -30,6 +31,21 @@ impl StoredKey {
     pub(super) fn is_configuration(&self, key: &[u8]) -> bool {
         !self.has_lease && !matches!(KeyKind::of(key), KeyKind::Omitted(_))
     }
+}
+
+/// Returns the devices that these keys describe.
+pub(super) fn overview(keys: &StoredKeys) -> Overview {
+    let mut registry = DeviceRegistry::new(None);
+    for (key, stored) in keys.iter().filter(|(key, _)| key.starts_with(DEVICES.as_bytes())) {
+        registry.apply(&KeyRow {
+            rev: KeyRev::new(stored.mod_revision, 0),
+            key: key.clone(),
+            value: stored.value.clone(),
+            lease: LeaseId::NONE,
+            tombstone: false,
+        });
+    }
+    registry.overview()
 }
 
 /// Returns a client whose timeouts allow for large requests on a slow link.

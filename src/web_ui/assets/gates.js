@@ -26,7 +26,9 @@ export function stateWords(id) {
  * @param {string} sensorId
  */
 export function withUnit(value, sensorId) {
-  const unit = model.devices.get(sensorId)?.unit ?? "";
+  // A condition that remembers its unit has it in its numbers.
+  const hasOwnUnit = /\d \S/.test(value);
+  const unit = hasOwnUnit ? "" : (model.devices.get(sensorId)?.unit ?? "");
   return `${withMinus(value)} ${unit}`.trim();
 }
 

@@ -90,12 +90,13 @@ impl TestFields {
                 vec![TestFields::State { device: device.to_string(), is_on: *is_on }]
             }
             Test::Value(comparison) => {
-                let Comparison { device, is_below, start, end } = &**comparison;
+                let Comparison { device, is_below, start, end, unit } = &**comparison;
+                let fields = |bound| BoundFields::new(bound, unit.as_deref());
                 vec![TestFields::Value {
                     device: device.to_string(),
                     is_below: *is_below,
-                    start: start.into(),
-                    end: (end != start).then(|| end.into()),
+                    start: fields(start),
+                    end: (end != start).then(|| fields(end)),
                 }]
             }
             Test::Windows(windows) => windows.iter().map(TestFields::from_window).collect(),
@@ -117,7 +118,8 @@ impl TestFields {
                 let end = end.as_ref().unwrap_or(start);
                 let start = start.to_bound(&device, overview)?;
                 let end = end.to_bound(&device, overview)?;
-                Ok(Test::Value(Box::new(Comparison { device, is_below: *is_below, start, end })))
+                let comparison = Comparison { device, is_below: *is_below, start, end, unit: None };
+                Ok(Test::Value(Box::new(comparison)))
             }
             TestFields::Time { from, to, days } => {
                 let days = if days.is_empty() { Days::ALL } else { Days::parse(days)? };
@@ -138,6 +140,10 @@ impl BoundFields {
         let parse_number = |text: &str| -> Result<f64, FieldError> {
             let quantity = Quantity::parse(text)?;
             quantity.check_unit(subject, overview)?;
+            if let Some(other) = DeviceName::parse(&self.device).filter(|it| has_unit(it, overview))
+            {
+                quantity.check_unit(&other, overview)?;
+            }
             Ok(quantity.value)
         };
         if self.device.is_empty() {
@@ -149,15 +155,17 @@ impl BoundFields {
         let number = if offset.is_empty() { 0.0 } else { parse_number(&offset)? };
         Ok(Bound { device: Some(parse_device(&self.device)?), number })
     }
-}
 
-impl From<&Bound> for BoundFields {
-    fn from(bound: &Bound) -> BoundFields {
-        let has_number = bound.device.is_none() || bound.number != 0.0;
-        BoundFields {
-            device: bound.device.as_ref().map(DeviceName::to_string).unwrap_or_default(),
-            number: if has_number { bound.number.to_string() } else { String::new() },
-        }
+    /// The number shows the `unit` of its comparison. If a device has another unit by now, the user
+    /// must convert the number before the rule can be saved.
+    fn new(bound: &Bound, unit: Option<&str>) -> BoundFields {
+        let number = match unit {
+            Some(unit) => format!("{} {unit}", bound.number),
+            None if bound.device.is_some() && bound.number == 0.0 => String::new(),
+            None => bound.number.to_string(),
+        };
+        let device = bound.device.as_ref().map(DeviceName::to_string).unwrap_or_default();
+        BoundFields { device, number }
     }
 }
 
@@ -168,6 +176,10 @@ impl From<ConditionTimer> for TimerFields {
             ConditionTimer::Within(time) => TimerFields::Within(input::write_duration(time)),
         }
     }
+}
+
+fn has_unit(device: &DeviceName, overview: &Overview) -> bool {
+    overview.devices.get(&device.to_string()).is_some_and(|state| !state.unit.is_empty())
 }
 
 fn parse_device(name: &str) -> Result<DeviceName, FieldError> {

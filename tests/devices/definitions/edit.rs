@@ -194,10 +194,9 @@ fn asks_before_it_changes_what_the_numbers_in_rules_and_limits_mean() {
     let before = service.read("conf.d/outside.toml");
 
     for command in [
-        "edit outside --unit °F".to_owned(),
         "edit outside --scale 1.8".to_owned(),
         "edit outside --offset 32".to_owned(),
-        format!("add outside --replace {sensor} --unit °F"),
+        format!("add outside --replace {sensor} --unit °C --scale 10"),
     ] {
         let screen = answer(&service, &format!("gpio {command}"), "n\n");
         assert_contains(&screen, "kitchen/pump, limit: while kitchen/outside is above 2");
@@ -207,6 +206,12 @@ fn asks_before_it_changes_what_the_numbers_in_rules_and_limits_mean() {
     assert_contains(&answer(&service, "gpio edit button --active-low", "n\n"), "kitchen/pump");
 
     assert_eq!(cli.run("gpio edit outside --unit C --interval 2s").stderr, "");
-    let script = cli.run("gpio edit outside --unit °F");
+    let script = cli.run("gpio edit outside --offset 1");
     assert!(script.is_success() && script.stderr.contains("kitchen/pump"), "{script:?}");
+
+    // The conditions notice a new unit themselves.
+    assert_eq!(cli.run("gpio edit outside --unit °F --scale 1.8 --offset 32").stderr, "");
+    cli.wait_for("gpio limit kitchen/pump", |text| {
+        text.contains("tripped: a limit needs kitchen/outside above 2, in C")
+    });
 }

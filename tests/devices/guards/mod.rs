@@ -9,6 +9,7 @@ mod left_on;
 mod pigpio;
 mod renames;
 mod stale_sensors;
+mod units;
 
 use test_support::{Cluster, Process, require};
 

@@ -258,6 +258,20 @@ fn each_of_two_rules_can_be_edited_paused_and_resumed() {
     dialog.browser.assert_no_errors();
 }
 
+#[test]
+#[ignore = "needs chromium"]
+fn condition_in_another_unit_must_be_converted() {
+    let mut dialog = DeviceDialog::open_heater();
+    dialog.put(THERMOSTAT, "below 68 until 70, in °F");
+    dialog.wait_for_text(".automations", "below 68 °F (until 70 °F)");
+
+    dialog.browser.click("[aria-label^='Edit: Threshold']");
+    save_field(&mut dialog, "End value (°C)", "21");
+    assert_contains(&dialog.form_error(), "Convert the values");
+    save_field(&mut dialog, "Value (°C)", "20");
+    wait_for_value(&dialog.server, THERMOSTAT, "below 20 until 21");
+}
+
 fn save_field(dialog: &mut DeviceDialog, label: &str, value: &str) {
     dialog.fill(label, value);
     dialog.tap("Save");

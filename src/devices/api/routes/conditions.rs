@@ -110,7 +110,11 @@ fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> 
                 shell_word(&switch.name)
             );
         }
-        ControlProblem::LimitBroken(Miswired(_)) => None,
+        ControlProblem::LimitBroken(Miswired(error))
+            if !matches!(error, WiringError::OtherUnit { .. }) =>
+        {
+            None
+        }
         _ => {
             return format!(
                 "write the limit again with `solder gpio limit {output} --replace`, and a --while \

@@ -3,8 +3,8 @@
 use clap::Args;
 use solder_cli::Session;
 use solder_device_logic::{
-    Comparison, DeviceName, DeviceState, Health, Overview, Phrase, PhraseError, Quantity,
-    RuleCondition,
+    Comparison, DeviceName, DeviceState, Health, Overview, Phrase, PhraseError, RuleCondition,
+    UnitId,
 };
 use solder_process::{CliError, CliResult};
 
@@ -173,7 +173,7 @@ fn differing_units<'a>(
     let states = condition.devices().filter_map(|device| state_of(device, overview));
     let mut units = states.map(|state| state.unit.as_str()).filter(|unit| !unit.is_empty());
     let first = units.next()?;
-    Some((first, units.find(|unit| !Quantity::is_same_unit(unit, first))?))
+    Some((first, units.find(|unit| UnitId::of(unit) != UnitId::of(first))?))
 }
 
 fn state_of<'a>(device: &DeviceName, overview: &'a Overview) -> Option<&'a DeviceState> {

@@ -171,12 +171,14 @@ async fn remove_conditions(
     }
 
     let mut limit = Limit { conditions: stored_conditions(&key)? };
-    let removed = conditions::parse_stored(typed, &limit.conditions, overview, session).await?;
-    for missing in removed.iter().filter(|condition| !limit.conditions.contains(condition)) {
-        errln!("Note: the limit of {} has no condition '{missing}'.", key.output);
+    for removed in conditions::parse_stored(typed, &limit.conditions, overview, session).await? {
+        let count = limit.conditions.len();
+        limit.conditions.retain(|stored| stored.without_unit() != removed.without_unit());
+        if limit.conditions.len() == count {
+            errln!("Note: the limit of {} has no condition '{removed}'.", key.output);
+        }
     }
 
-    limit.conditions.retain(|condition| !removed.contains(condition));
     if limit.conditions.is_empty() {
         remove(&key, overview, session).await
     } else {

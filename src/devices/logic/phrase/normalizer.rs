@@ -8,9 +8,10 @@ use solder_base::input;
 use super::{Phrase, PhraseError, without_while};
 use crate::action::excerpt;
 use crate::condition::split_at_while;
+use crate::suspicion::as_rule;
 use crate::{
     AmbiguousWindow, Automation, AutomationError, DeviceName, KeyPart, Limit, Overview,
-    RuleCondition,
+    RuleCondition, UnitId, replace_units,
 };
 
 pub struct Normalizer<'a> {
@@ -63,6 +64,32 @@ impl<'a> Normalizer<'a> {
             Some(window) => Err(window.into()),
             None => Ok(Some(parsed.text)),
         }
+    }
+
+    /// Drops each unit that the devices have anyway. A comparison without a unit keeps the unit that
+    /// it has in the `stored` value, so that an old file cannot change its meaning. Returns the text
+    /// to store, or `None` if that is `value` itself.
+    pub fn reconcile_units(
+        &self,
+        part: &KeyPart,
+        value: &str,
+        stored: Option<&str>,
+    ) -> Option<String> {
+        let old = stored.and_then(|stored| as_rule(part, stored)).unwrap_or_default().conditions;
+        let text = replace_units(part, value, |comparison| {
+            let Some(unit) = &comparison.unit else {
+                let is_same =
+                    |old: &&RuleCondition| old.without_unit().comparison() == Some(comparison);
+                return old.iter().find(is_same)?.comparison()?.unit.clone();
+            };
+
+            let current = self.overview.common_unit(comparison);
+            current.is_none_or(|it| UnitId::of(&it) != UnitId::of(unit)).then(|| unit.clone())
+        })?;
+
+        // An export that has added a unit has also changed the spelling of the value.
+        let is_same = |stored: &&str| Parsed::new(part, stored).is_ok_and(|it| it.text == text);
+        Some(stored.filter(is_same).map_or(text.clone(), str::to_owned))
     }
 
     fn reword(

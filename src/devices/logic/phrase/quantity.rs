@@ -4,7 +4,7 @@ use solder_base::input;
 
 use super::PhraseError;
 use crate::action::excerpt;
-use crate::{AutomationError, DeviceName, Number, Overview};
+use crate::{AutomationError, DeviceName, Number, Overview, UnitId};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Quantity {
@@ -45,17 +45,9 @@ impl Quantity {
         if unit.is_empty() {
             return Err(PhraseError::NoUnit { device, typed });
         }
-        if !Quantity::is_same_unit(&self.unit, unit) {
+        if UnitId::of(&self.unit) != UnitId::of(unit) {
             return Err(PhraseError::WrongUnit { device, unit: unit.to_owned(), typed });
         }
         Ok(())
-    }
-
-    /// Treats `°C`, `℃` and `c` as equal.
-    pub fn is_same_unit(left: &str, right: &str) -> bool {
-        let normalize = |unit: &str| {
-            unit.replace(['°', 'º', ' '], "").replace('℃', "c").replace('℉', "f").to_lowercase()
-        };
-        normalize(left) == normalize(right)
     }
 }

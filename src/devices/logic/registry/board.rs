@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::device::DeviceEntry;
+use crate::number::SavedValue;
 use crate::{BoardList, DeviceName, DeviceState, ListedDevice, ListedLine, UNKNOWN};
 
 #[derive(Clone, Debug, Default)]
@@ -113,7 +114,7 @@ impl BoardEntry {
         // Rules go on using the stored value of a set point.
         let listed = self.listed().and_then(|listed| listed.get(name));
         if let Some(listed) = listed.filter(|it| it.number.is_some_and(|it| it.is_set_point())) {
-            let value = listed.set_point(device.saved_value);
+            let value = SavedValue::restore(device.saved_value.as_ref(), listed);
             let state = value.map_or(UNKNOWN.to_owned(), |value| value.to_string());
             return DeviceState { state, ..DeviceState::from_listed(listed) };
         }

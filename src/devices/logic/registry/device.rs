@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use solder_base::types::Revision;
 
-use crate::controller::SavedState;
+use crate::number::SavedValue;
 use crate::state::set_entry;
-use crate::{KeyPart, Label, Number, Report, StoredCommand};
+use crate::{KeyPart, Label, Report, StoredCommand};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeviceEntry {
@@ -23,7 +23,7 @@ pub(super) struct DeviceEntry {
     pub has_reason_key: bool,
     pub label: Option<Label>,
     /// The value of a set point in the key `saved`.
-    pub saved_value: Option<Number>,
+    pub saved_value: Option<SavedValue>,
     /// By the name of the rule.
     pub rules: BTreeMap<String, String>,
     /// By the name of the input.
@@ -56,7 +56,7 @@ impl DeviceEntry {
                 set_entry(&mut self.wires, input.to_string(), text.map(String::from))
             }
             KeyPart::Rule(name) => set_entry(&mut self.rules, name, text.map(String::from)),
-            KeyPart::Saved => self.saved_value = value.and_then(SavedState::parse_value),
+            KeyPart::Saved => self.saved_value = value.and_then(SavedValue::parse),
             KeyPart::State | KeyPart::Press => {}
         }
     }

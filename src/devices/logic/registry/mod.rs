@@ -22,8 +22,9 @@ use solder_base::types::{AlarmKind, LeaseId, Revision};
 use self::board::BoardEntry;
 use self::device::DeviceEntry;
 pub use self::problems::{BrokenAutomation, ControlProblem};
-use super::controller::{Changes, SavedState};
+use super::controller::Changes;
 use super::cycles::Cycles;
+use super::number::SavedValue;
 use super::{BoardList, DeviceName, KeyPart, KeyRow, Report};
 
 /// An in-memory registry of all boards and their devices.
@@ -158,7 +159,7 @@ impl DeviceRegistry {
         // Of the saved state, only a set point is shown.
         let has_saved_value = || self.entry(device).is_some_and(|it| it.saved_value.is_some());
         if part == KeyPart::Saved
-            && value.and_then(SavedState::parse_value).is_none()
+            && value.and_then(SavedValue::parse).is_none()
             && !has_saved_value()
         {
             return;

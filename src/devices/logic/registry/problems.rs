@@ -310,6 +310,10 @@ impl Inventory for DeviceRegistry {
         self.state(device)?.number
     }
 
+    fn unit(&self, device: &DeviceName) -> Option<String> {
+        Some(self.state(device)?.unit)
+    }
+
     fn outliving_sender(&self, device: &DeviceName) -> Option<DeviceState> {
         self.state(device).filter(|state| state.outlives_sender)
     }

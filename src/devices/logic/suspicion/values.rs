@@ -89,7 +89,7 @@ impl<'a> Needs<'a> {
                 (state(), vec![state()])
             }
             Test::Value(comparison) => {
-                let Comparison { device, is_below, start, end } = &**comparison;
+                let Comparison { device, is_below, start, end, .. } = &**comparison;
                 let passes = |bound: &'a Bound, gap: i128| {
                     let offset = parts(bound.number) + if *is_below { gap } else { -gap };
                     Inequality::passes(device, *is_below, bound.device.as_ref(), offset)

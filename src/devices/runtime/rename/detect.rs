@@ -14,7 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_device_logic::{
-    BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedDevice, ListedLine, inputs_of,
+    BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedDevice, ListedLine, OldUnits, inputs_of,
+    is_unit_replaced,
 };
 
 use super::{
@@ -37,7 +38,8 @@ pub(super) fn find_renames<'a>(
 ) -> NameMapping<'a> {
     let mut lists = parse_lists(rows);
     let names = BTreeMap::from([(identity.board, Renames::new())]);
-    let mut mapping = NameMapping { identity, names, lists: BTreeMap::new() };
+    let mut mapping =
+        NameMapping { identity, names, lists: BTreeMap::new(), old_units: OldUnits::new() };
 
     for board in own_board_names(identity, &lists) {
         let with_keys = devices_with_keys(board, rows);
@@ -63,7 +65,32 @@ pub(super) fn find_renames<'a>(
     }
     plan.names.extend(identity.noted.clone());
     plan.all_names.extend(identity.noted.clone());
+
+    // After a restore or with a new card, this board's list is that of another member.
+    let inherited = lists.get_key_value(identity.board);
+    let own_lists = mapping.lists.iter().chain(inherited);
+    plan.old_units =
+        own_lists.flat_map(|(board, it)| old_units(&mapping, board, &it.list)).collect();
+    mapping.old_units.clone_from(&plan.old_units);
     mapping
+}
+
+/// Returns the units in the list of `board` that their devices no longer have.
+fn old_units(mapping: &NameMapping<'_>, board: &str, list: &BoardList) -> OldUnits {
+    let identity = mapping.identity;
+    let mut units = OldUnits::new();
+    if identity.others.contains(board) {
+        return units;
+    }
+
+    for (old_name, listed) in list.devices.iter().flatten() {
+        let renamed = mapping.names.get(board).and_then(|renames| renames.get(old_name));
+        let name = renamed.unwrap_or(old_name);
+        if is_unit_replaced(&listed.unit, identity.devices.get(name).map(DeviceConfig::unit)) {
+            units.insert(DeviceName::new(identity.board, name), listed.unit.clone());
+        }
+    }
+    units
 }
 
 /// Returns the lists of all boards. An invalid list counts as empty.

@@ -22,6 +22,9 @@
 //!   (see `transaction::COMPARES_MAX`).
 //! - The transaction replaces the lists that it was planned from, so it cannot be applied twice.
 //!
+//! The same transaction adds the old unit to the comparisons that read a device whose unit has
+//! changed, or that was removed (see [`solder_device_logic::remember_units`]).
+//!
 //! A device's key `set` holds its latest command, and the board acknowledges that command by
 //! writing `reason`. A wire's key names both of its devices, so renaming either of them moves it.
 //!
@@ -40,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use solder_base::types::{Bytes, NodeId, Revision, TxnRequest};
 use solder_device_logic::controller::{Role, SavedState};
 use solder_device_logic::{
-    BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, NumberRange, direction,
+    BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, NumberRange, OldUnits, direction,
 };
 
 pub(super) use self::detect::renames_between;
@@ -85,8 +88,10 @@ pub(super) struct RenamePlan {
     pub(super) names: BTreeMap<String, String>,
     /// Like `names`, but includes old names that another device has taken, as in a swap.
     pub(super) all_names: BTreeMap<String, String>,
-    /// An output with a limit gets a new name.
-    pub(super) moves_limit: bool,
+    pub(super) old_units: OldUnits,
+    /// An output with a limit gets a new name, or a unit has changed. Skipping the request could
+    /// then switch an output on.
+    pub(super) is_required: bool,
     /// A log message for each changed name.
     pub(super) messages: Vec<String>,
     /// A warning for each name whose keys are not moved, because it is unclear which device they
@@ -105,7 +110,8 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[KeyRow]) -> Ren
         return RenamePlan { rows: rows.to_vec(), messages: Vec::new(), ..plan };
     }
 
-    plan.moves_limit = moved.iter().any(|(key, row)| *key != row.key && is_limit(row));
+    let moves_limit = moved.iter().any(|(key, row)| *key != row.key && is_limit(row));
+    plan.is_required = moves_limit || !plan.old_units.is_empty();
 
     let list_key = BoardList::key(identity.board);
     let list: Bytes =
@@ -142,6 +148,7 @@ struct NameMapping<'a> {
     names: BTreeMap<&'a str, BTreeMap<String, String>>,
     /// The lists stored under those board names, if they exist.
     lists: BTreeMap<&'a str, StoredList<'a>>,
+    old_units: OldUnits,
 }
 
 /// A board's list, and the row from which it was parsed.

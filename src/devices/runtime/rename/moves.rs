@@ -8,7 +8,9 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, Revision};
-use solder_device_logic::{BoardList, DeviceName, KeyPart, KeyRow, rename_in_conditions};
+use solder_device_logic::{
+    BoardList, DeviceName, KeyPart, KeyRow, remember_units, rename_in_conditions,
+};
 
 use super::{NameMapping, has_number, is_limit};
 
@@ -60,20 +62,23 @@ impl NameMapping<'_> {
         rows.filter(|(key, row)| **key != row.key || self.new_value(row) != row.value)
     }
 
-    /// Returns a row's value with the current device names in its conditions, if it has any.
+    /// Returns a row's value with the current device names and the old units in its conditions.
     pub(super) fn new_value(&self, row: &KeyRow) -> Bytes {
         let rename = |device: &DeviceName| {
             let current = self.current_name(device, row.rev.main);
             (current != *device).then_some(current)
         };
 
-        if let Some((_, part)) = DeviceName::from_key(&row.key)
-            && let Ok(text) = str::from_utf8(&row.value)
-            && let Some(renamed) = rename_in_conditions(&part, text, &rename)
-        {
-            return renamed.into_bytes().into();
-        }
-        row.value.clone()
+        let (Some((_, part)), Ok(text)) =
+            (DeviceName::from_key(&row.key), str::from_utf8(&row.value))
+        else {
+            return row.value.clone();
+        };
+        let part = part.input().and_then(rename).map_or(part, KeyPart::Wire);
+
+        let renamed = rename_in_conditions(&part, text, &rename);
+        let with_units = remember_units(&part, renamed.as_deref().unwrap_or(text), &self.old_units);
+        with_units.or(renamed).map_or_else(|| row.value.clone(), |text| text.into_bytes().into())
     }
 
     /// Tells whether a removed device has left this command, label or state under a name that

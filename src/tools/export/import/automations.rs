@@ -6,12 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use solder_base::types::{Bytes, KeyRev, LeaseId};
+use solder_base::types::Bytes;
 use solder_client::client::{Client, ErrorKind};
 use solder_device_logic::{
-    Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceRegistry, DeviceState,
-    FeedbackIndex, Health, KeyPart, KeyRow, Limit, Overview, Rule, WiringError, check_rule_count,
-    inputs_of,
+    Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceState, FeedbackIndex, Health,
+    KeyPart, Limit, Overview, Rule, WiringError, check_rule_count, inputs_of,
 };
 use solder_process::{CliError, CliResult, ErrorCode, store};
 
@@ -130,13 +129,7 @@ async fn read_overview(client: &Client) -> CliResult<Overview> {
     }
 
     // A server without the device API still stores the keys of the other boards.
-    let mut registry = DeviceRegistry::new(None);
-    for (key, stored) in source::read_cluster(client, DEVICES.as_bytes()).await? {
-        let rev = KeyRev::new(stored.mod_revision, 0);
-        let value = stored.value;
-        registry.apply(&KeyRow { rev, key, value, lease: LeaseId::NONE, tombstone: false });
-    }
-    Ok(registry.overview())
+    Ok(source::overview(&source::read_cluster(client, DEVICES.as_bytes()).await?))
 }
 
 fn check_changes(plan: &mut Plan, allows_missing: bool, before: &Overview) {

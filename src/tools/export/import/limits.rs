@@ -23,7 +23,7 @@ fn implies(condition: &RuleCondition, other: &RuleCondition) -> bool {
     match (&condition.test, &other.test) {
         _ if condition == other => true,
         _ if !condition.same_subject(other) || condition.timer != other.timer => false,
-        (Test::Value(comparison), Test::Value(other)) => {
+        (Test::Value(comparison), Test::Value(other)) if comparison.unit == other.unit => {
             let Some((start, end)) = comparison.fixed_bounds() else { return false };
             let Some((other_start, other_end)) = other.fixed_bounds() else { return false };
             if comparison.is_below {

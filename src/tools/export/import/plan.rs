@@ -122,11 +122,18 @@ impl Plan {
         let mut entry = entry.clone();
         if let KeyKind::Control(_, part) = KeyKind::of(&entry.key) {
             // Boards read a stored value literally, so it keeps that meaning.
-            if stored.is_none_or(|stored| stored.value != entry.value)
-                && let Some(text) =
+            if stored.is_none_or(|stored| stored.value != entry.value) {
+                if let Some(text) =
                     normalizer.normalize(&part, &String::from_utf8_lossy(&entry.value))?
-            {
-                entry.value = text.as_str().into();
+                {
+                    entry.value = text.as_str().into();
+                }
+
+                let old = stored.map(|stored| String::from_utf8_lossy(&stored.value));
+                let new = String::from_utf8_lossy(&entry.value);
+                if let Some(text) = normalizer.reconcile_units(&part, &new, old.as_deref()) {
+                    entry.value = text.as_str().into();
+                }
             }
             self.automations.push((part, entry.clone()));
         }

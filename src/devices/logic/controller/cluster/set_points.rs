@@ -18,8 +18,10 @@ use super::link::ClusterLink;
 use super::report_check::{CheckResult, ReportCheck};
 use crate::controller::common::{Timing, rounded};
 use crate::controller::conditions::{Reading, Readings, SetPoint};
-use crate::controller::saved::SavedState;
-use crate::{BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, Number, NumberRange, Report};
+use crate::number::SavedValue;
+use crate::{
+    BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, Number, NumberRange, Report, UnitId,
+};
 
 #[derive(Default)]
 pub(crate) struct SetPoints {
@@ -34,7 +36,7 @@ pub(crate) struct SetPoints {
 #[derive(Default)]
 struct InputKeys {
     listed: Option<ListedDevice>,
-    saved: Option<Number>,
+    saved: Option<SavedValue>,
     has_report: bool,
     reported: Option<SetPoint>,
     /// Its board has been removed from the cluster, which leaves the keys behind.
@@ -51,15 +53,21 @@ impl InputKeys {
         }
 
         let listed = self.listed.as_ref()?;
-        let Number(value) = listed.set_point(self.saved)?;
-        Some(SetPoint { value: rounded(value), gap: listed.number?.gap })
+        let Number(value) = SavedValue::restore(self.saved.as_ref(), listed)?;
+        Some(SetPoint {
+            value: rounded(value),
+            gap: listed.number?.gap,
+            unit: UnitId::of(&listed.unit),
+        })
     }
 }
 
 fn reported_set_point(report: &Report) -> Option<SetPoint> {
     let range = report.device.number.filter(NumberRange::is_set_point)?;
     match Reading::from_report(report) {
-        Reading::Number(value) => Some(SetPoint { value, gap: range.gap }),
+        Reading::Number(value) => {
+            Some(SetPoint { value, gap: range.gap, unit: UnitId::of(&report.device.unit) })
+        }
         _ => None,
     }
 }
@@ -90,7 +98,7 @@ impl SetPoints {
         let Some(input) = self.inputs.get_mut(&device) else { return false };
         let previous = input.set_point();
         match part {
-            KeyPart::Saved => input.saved = row.live_value().and_then(SavedState::parse_value),
+            KeyPart::Saved => input.saved = row.live_value().and_then(SavedValue::parse),
             KeyPart::Info => {
                 let report = row.live_value().and_then(Report::parse);
                 input.has_report = !row.tombstone;

@@ -18,6 +18,8 @@ pub(crate) enum Note {
     StaleInput(DeviceName),
     #[display("{_0} depends on an MQTT topic without `availability` or `max-age`")]
     OutlivesSender(DeviceName),
+    #[display("{_0} has another unit than the condition")]
+    OtherUnit(DeviceName),
     #[display("{device} is {level}")]
     WrongLevel { device: DeviceName, level: Level },
     #[display("{_0} is too high")]

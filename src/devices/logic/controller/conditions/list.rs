@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use solder_base::types::Bug;
 
-use super::readings::{Reading, Readings};
+use super::readings::{Reading, Readings, SetPoint};
 use super::timer::{Sample, TestHistory};
 use super::window_plan::WindowPlan;
 use crate::controller::common::{Deadlines, Note, rounded};
 use crate::{
     Bound, Comparison, ConditionTimer, DeviceName, Level, RuleCondition, RuleConditionStatus, Test,
-    Trust,
+    Trust, UnitId,
 };
 
 /// The result of a condition. Several conditions together have the lowest of their results.
@@ -69,7 +69,7 @@ impl Owner {
     }
 
     /// Only a rule relies on a set point that its board has not confirmed.
-    fn set_point(self, device: &DeviceName, inputs: &Readings) -> Option<f64> {
+    fn set_point(self, device: &DeviceName, inputs: &Readings) -> Option<SetPoint> {
         inputs.set_point(device).filter(|_| self.is_rule())
     }
 }
@@ -417,12 +417,20 @@ fn compare(
     inputs: &Readings,
     owner: Owner,
 ) -> Result<bool, Note> {
-    let number =
-        |device: &DeviceName| match (owner.set_point(device, inputs), inputs.reading(device)) {
-            (Some(value), _) => Ok(value),
-            (None, Some(Reading::Number(value))) if inputs.trust(device).is_known() => Ok(value),
-            _ => Err(Note::UnknownInput(device.clone())),
+    let number = |device: &DeviceName| {
+        let (value, unit) = match (owner.set_point(device, inputs), inputs.reading(device)) {
+            (Some(set_point), _) => (set_point.value, set_point.unit),
+            (None, Some(Reading::Number(value))) if inputs.trust(device).is_known() => {
+                (value, inputs.unit(device))
+            }
+            _ => return Err(Note::UnknownInput(device.clone())),
         };
+
+        if comparison.unit.as_ref().is_some_and(|expected| UnitId::of(expected) != unit) {
+            return Err(Note::OtherUnit(device.clone()));
+        }
+        Ok(value)
+    };
     let bound = |bound: &Bound, gap: f64| match &bound.device {
         Some(device) => number(device).map(|value| rounded(value + bound.number + gap)),
         None => Ok(bound.number),

@@ -9,7 +9,7 @@ use solder_base::types::{Bug, Bugs};
 use super::clock::WallClock;
 use super::readers::Readers;
 use crate::controller::common::Timing;
-use crate::{DeviceName, Level, Number, Report, Trust};
+use crate::{DeviceName, Level, Number, Report, Trust, UnitId};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that
 /// has just happened.
@@ -63,6 +63,7 @@ pub(crate) struct Value {
     pub(crate) presses: PressCounts,
     /// The hysteresis that a virtual number defines.
     pub(crate) gap: Option<Number>,
+    pub(crate) unit: UnitId,
 }
 
 /// A set point of another board, as rules see it. It does not age.
@@ -70,6 +71,7 @@ pub(crate) struct Value {
 pub(crate) struct SetPoint {
     pub(crate) value: f64,
     pub(crate) gap: Number,
+    pub(crate) unit: UnitId,
 }
 
 /// How often a device has come on. Only a rise between two readings has a meaning.
@@ -88,6 +90,7 @@ impl Value {
         outlives_sender: false,
         presses: PressCounts { all: 0, live: 0 },
         gap: None,
+        unit: UnitId::NONE,
     };
 }
 
@@ -134,6 +137,7 @@ impl Readings {
                     live: counted.live + u64::from(is_pressed),
                 },
                 gap: report.device.number.map(|range| range.gap),
+                unit: UnitId::of(&report.device.unit),
             }
         });
 
@@ -158,8 +162,12 @@ impl Readings {
         }
     }
 
-    pub(super) fn set_point(&self, device: &DeviceName) -> Option<f64> {
-        self.set_points.get(device).map(|set_point| set_point.value)
+    pub(super) fn set_point(&self, device: &DeviceName) -> Option<SetPoint> {
+        self.set_points.get(device).copied()
+    }
+
+    pub(super) fn unit(&self, device: &DeviceName) -> UnitId {
+        self.values.get(device).map_or(UnitId::NONE, |value| value.unit)
     }
 
     pub(super) fn is_provisional(&self, device: &DeviceName) -> bool {

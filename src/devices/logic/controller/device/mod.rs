@@ -53,7 +53,7 @@ use crate::controller::common::Urgency;
 use crate::controller::conditions::{PressCounts, Reading, Value};
 use crate::controller::output::Output;
 use crate::controller::saved::SavedState;
-use crate::{DeviceName, Failure, Level, Outcome, Trust};
+use crate::{DeviceName, Failure, Level, Outcome, Trust, UnitId};
 
 /// How long the first report of an output waits for its program, instead of calling the state
 /// unknown.
@@ -263,6 +263,7 @@ impl Device {
             outlives_sender: self.status.input_outlives_sender || self.topic_outlives_sender(),
             presses: PressCounts { all: self.status.presses, live: self.status.presses },
             gap: self.number.as_ref().map(|number| number.range().gap),
+            unit: UnitId::of(self.spec.unit()),
         })
     }
 

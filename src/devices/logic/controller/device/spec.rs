@@ -35,6 +35,15 @@ impl DeviceSpec {
         }
     }
 
+    pub(crate) fn unit(&self) -> &str {
+        match &self.role {
+            Role::Sensor(SensorSpec { unit, .. })
+            | Role::Counter(CounterSpec { unit, .. })
+            | Role::Number(NumberSpec { unit, .. }) => unit,
+            _ => "",
+        }
+    }
+
     pub(crate) fn is_virtual(&self) -> bool {
         self.line == "virtual"
     }

@@ -57,8 +57,10 @@ impl LimitState {
 
         // A reading explains nothing if a device cannot be trusted, or if only a time is missing.
         let is_current = condition.devices().all(|device| inputs.trust(device) == Trust::Current);
-        let is_about_reading =
-            !matches!(note, Note::NotLongEnough { .. } | Note::OutlivesSender(_));
+        let is_about_reading = !matches!(
+            note,
+            Note::NotLongEnough { .. } | Note::OutlivesSender(_) | Note::OtherUnit(_)
+        );
         let device = condition.subject().filter(|_| is_current && is_about_reading);
         let state = match device.and_then(|device| Some((device, inputs.reading(device)?))) {
             Some((device, reading)) => format!("{device} is {reading}"),

@@ -2,7 +2,8 @@
 //! replaces them, and adds new devices. Other devices are not touched. None of these steps can fail
 //! or needs a quorum:
 //!
-//! 1. Take out the retired devices, and move the keys and guards of those that were renamed.
+//! 1. Take out the retired devices, and move the keys and guards of those that were renamed. The
+//!    comparisons that read a device get its old unit, if that changes.
 //! 2. Install each new definition. It continues the state of its *predecessor*: the retired device
 //!    that had its name or was renamed to it.
 //! 3. Discard the retired devices that have no successor.
@@ -28,7 +29,7 @@ use crate::controller::Controller;
 use crate::controller::common::{Timing, Urgency};
 use crate::controller::device::{Device, DeviceSpec};
 use crate::controller::saved::SavedState;
-use crate::{DeviceName, KeyRow};
+use crate::{DeviceName, KeyPart, KeyRow, OldUnits, is_unit_replaced, remember_units};
 
 /// The devices of a board after a reload.
 #[derive(Clone, Debug, Default)]
@@ -94,6 +95,7 @@ impl Controller {
         let mut predecessors = self.take_devices(&retired, &new.renamed);
         let lost_inputs = lost_inputs(&predecessors, &incoming);
         self.rename_keys(&new.renamed);
+        self.remember_units(&predecessors);
 
         for (name, spec) in incoming {
             let predecessor = predecessors.remove(&name);
@@ -296,6 +298,38 @@ impl Controller {
             self.cache_row(&row);
         }
         self.guards.rename(&rename);
+    }
+
+    /// Keeps the cached rules and limits in the units of these devices, until the caller has done
+    /// the same in the cluster.
+    fn remember_units(&mut self, predecessors: &BTreeMap<String, Device>) {
+        let mut old_units = OldUnits::new();
+        for (name, old) in predecessors {
+            let old_unit = old.spec().unit();
+            if is_unit_replaced(old_unit, self.config.devices.get(name).map(DeviceSpec::unit)) {
+                old_units.insert(DeviceName::new(&self.config.board, name), old_unit.to_owned());
+            }
+        }
+        if old_units.is_empty() {
+            return;
+        }
+
+        for mut row in self.keys.take_rows() {
+            if let Some((_, part)) = DeviceName::from_key(&row.key)
+                && let Some(text) =
+                    remember_units(&part, &String::from_utf8_lossy(&row.value), &old_units)
+            {
+                row.value = text.into_bytes().into();
+            }
+            self.cache_row(&row);
+        }
+        for name in self.config.devices.keys() {
+            if let Some(limit) = self.guards.limit(name)
+                && let Some(with_units) = remember_units(&KeyPart::Limit, limit, &old_units)
+            {
+                self.guards.entry(name).limit = Some(with_units);
+            }
+        }
     }
 }
 

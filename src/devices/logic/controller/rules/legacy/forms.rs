@@ -33,7 +33,7 @@ pub(crate) fn translate(
 
 /// The `min-off` that an automation has of its own.
 pub(super) fn min_off(automation: &Automation) -> Duration {
-    match automation.form {
+    match &automation.form {
         Form::Threshold(threshold) => threshold.min_off,
         _ => Duration::ZERO,
     }
