@@ -114,6 +114,33 @@ fn restart_after_power_cut(cluster: &mut Cluster, config: &str) {
 }
 
 #[test]
+fn a_set_point_in_another_unit_is_unknown_until_it_is_set() {
+    let config = |unit| format!("[devices.target]\nvirtual = true\nmin = 0\nmax = 99\n{unit}");
+    let mut board = ReloadFixture::start(&config(""));
+    board.cli.retry("gpio set m0/target 68");
+    restart_with_config(&mut board.cluster, 0, &config("unit = '°F'"));
+    board.wait_for_state("target", "68");
+    wait::until("the unit is saved", || {
+        board.cluster.value(0, "devices/m0/target/saved").is_some_and(|it| it.contains("°F"))
+    });
+    let assert_unknown = |board: &ReloadFixture| {
+        wait::until("the status explains it", || {
+            board.cli.run("status").stdout.contains("its saved value is in °F")
+        });
+        board.wait_for_state("target", "unknown");
+    };
+
+    board.reload(&config(CELSIUS));
+    assert_unknown(&board);
+    restart_with_config(&mut board.cluster, 0, &config(CELSIUS));
+    assert_unknown(&board);
+
+    board.cli.retry("gpio set m0/target 20");
+    restart_with_config(&mut board.cluster, 0, &config(CELSIUS));
+    board.wait_for_state("target", "20");
+}
+
+#[test]
 fn an_import_does_not_change_the_unit_of_a_condition() {
     let board = start(1);
     let import = |file: &str| board.cli.clone().stdin(file).run("import - --remove-limits");

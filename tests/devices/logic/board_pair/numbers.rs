@@ -393,3 +393,37 @@ fn reading_of_version_0_4_lasts_from_its_last_confirmation() {
     assert!(!pair.is_on_after("heater", secs(1)));
     assert_eq!(pair.on_count("heater"), 1);
 }
+
+#[test]
+fn condition_is_unknown_while_a_device_of_another_board_has_another_unit() {
+    let define = |pair: &mut BoardPair, name: &str, unit: &str| {
+        pair.stop(HALL);
+        let Role::Number(spec) = &mut pair.boards[HALL].devices.get_mut(name).unwrap().role else {
+            unreachable!()
+        };
+        spec.unit = unit.to_owned();
+        pair.start(HALL);
+        set(pair, "temp", 15.0).unwrap();
+    };
+    let mut pair = setup();
+    define(&mut pair, "temp", "°C");
+    define(&mut pair, "target", "°C");
+    set(&mut pair, "target", 20.0).unwrap();
+    pair.put("shed/heater/rule/warm", "while hall/temp below hall/target, in °C");
+    assert!(pair.is_on_after("heater", secs(5)));
+
+    define(&mut pair, "target", "°F");
+    assert_eq!(state(&mut pair, "target"), "unknown");
+    set(&mut pair, "target", 25.0).unwrap();
+    assert!(!pair.is_on_after("heater", secs(5)));
+
+    // The rule does not fall back to the saved value of an offline board either.
+    define(&mut pair, "target", "°C");
+    pair.add(SHED, "air", sensor(secs(1)));
+    pair.set_reading("air", 10.0);
+    pair.stop(HALL);
+    pair.expire_lease(HALL);
+    pair.put("shed/heater/rule/warm", "while shed/air below hall/target");
+    pair.power_cycle(SHED);
+    assert!(!pair.is_on_after("heater", secs(5)));
+}

@@ -2,6 +2,7 @@
 //!
 //! - A *set point* keeps its value. It is saved in the cluster and also in the durable file,
 //!   because after a power cut this board's own store may still have an older set point.
+//!   The value is unknown while the device has another unit than when it was set.
 //! - A *reading* has `max-age`. It is never saved, and a command of unknown age does not set it.
 
 use std::time::Duration;
@@ -13,7 +14,7 @@ use super::status::Fault;
 use crate::controller::cluster::{Consumers, DeviceKeys};
 use crate::controller::common::{Deadlines, STARTUP_CAUSE, Urgency, rounded};
 use crate::controller::saved::{SavedState, Stamp};
-use crate::{InvalidCommand, KeyPart, Number, NumberRange};
+use crate::{InvalidCommand, KeyPart, Number, NumberRange, is_unit_replaced};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NumberSpec {
@@ -91,6 +92,7 @@ impl Device {
         let value = newest.value.filter(|_| self.is_set_point());
         self.saved = SavedState {
             value,
+            unit: value.map(|_| newest.unit).unwrap_or_default(),
             version: newest.version,
             seen: newest.seen,
             incarnation: newest.incarnation,
@@ -98,10 +100,19 @@ impl Device {
         };
         self.mailbox.skip_to(Revision(newest.seen));
 
+        // A new version makes the board save the unit, before an edit can change it.
+        if value.is_some() && self.saved.unit.is_empty() && !number.spec.unit.is_empty() {
+            self.saved.unit.clone_from(&number.spec.unit);
+            self.saved.version = self.saved.version.saturating_add(1);
+        }
+
         // The key `reason` names the client only while `set` shows this value.
         let shown = keys.number().filter(|_| !keys.has_new_command());
         let by = keys.text(KeyPart::Reason).filter(|_| value.is_some() && value == shown);
         match value.or(number.spec.initial).filter(|_| self.is_set_point()) {
+            Some(_) if is_unit_replaced(&self.saved.unit, Some(&number.spec.unit)) => {
+                self.fail(Fault::NumberInOtherUnit(self.saved.unit.clone()));
+            }
             Some(value) if number.spec.range.check(value).is_ok() => {
                 self.show_number(
                     now,
@@ -185,6 +196,7 @@ impl Device {
         starts_epoch: bool,
     ) {
         self.saved.value = Some(value);
+        self.saved.unit = self.spec.unit().to_owned();
         self.saved.seen = revision.unwrap_or(self.mailbox.completed()).0;
         stamp.renew(&mut self.saved, starts_epoch);
         self.mark_changed(Urgency::Immediate);

@@ -43,6 +43,9 @@ impl Device {
     pub(crate) fn take_over_from(&mut self, old: Device) {
         self.input.inherit_simulated_press(&old.input);
         self.saved.value = old.saved.value.filter(|_| self.number.is_some());
+        if self.saved.value.is_some() {
+            self.saved.unit.clone_from(&old.saved.unit);
+        }
         self.inherit(old);
     }
 

@@ -95,6 +95,8 @@ pub(super) enum Fault {
     NumberUnset,
     #[error("its saved value {0} is outside its range. Set another with `solder gpio set`")]
     NumberOutOfRange(Number),
+    #[error("its saved value is in {0}. Set one in its new unit with `solder gpio set`")]
+    NumberInOtherUnit(String),
     #[error("it has not been set for {} (max-age). Check the program that sets it", write_duration(*.0))]
     NumberExpired(Duration),
 }

@@ -53,6 +53,9 @@ pub struct SavedState {
     /// The value of a set point, once a client has set it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<Number>,
+    /// The unit of `value`. Empty: it is the device's current unit.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unit: String,
     /// The output has a limit, so it must be off while Solder does not run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub limited: bool,
@@ -101,15 +104,6 @@ pub struct SavedRules {
 pub type SavedOutputs = BTreeMap<String, SavedState>;
 
 impl SavedState {
-    /// Reads only `value` from the key `saved`.
-    pub(crate) fn parse_value(json: &[u8]) -> Option<Number> {
-        #[derive(Deserialize)]
-        struct SavedValue {
-            value: Number,
-        }
-        serde_json::from_slice(json).ok().map(|SavedValue { value }| value)
-    }
-
     pub fn level(&self) -> Level {
         Level::from_millionths(self.millionths)
     }
