@@ -249,6 +249,29 @@ fn a_line_is_one_line_under_all_its_names() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_free_output_keeps_its_name_when_its_line_is_listed_under_another() {
+    let board = Board::new();
+    board.plug(1, "pcf8574", "1-0020", 8);
+    board.plug(2, "pcf8574", "1-0021", 8);
+    let mut server = board.start("gpio-all = true");
+    server.cli().retry("gpio set shed/1-0020:3 off --keep");
+
+    // The only remaining expander is listed by its label.
+    server.terminate();
+    fs::remove_file(board.root.path().join("dev/gpiochip2")).unwrap();
+    server.start();
+    wait_for_state(&server, "1-0020:3", "off");
+
+    server.cli().ok("put devices/shed/pcf8574:3/set on");
+    server.cli().wait_for("get devices/shed/pcf8574:3/info", |info| info.contains("shed/1-0020:3"));
+    assert_eq!(board.get("1-0020", 3, "level"), "0");
+
+    server.cli().ok("gpio set shed/pcf8574:3 on");
+    wait_for_state(&server, "1-0020:3", "on");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn an_output_has_a_pull_towards_its_safe_level() {
     let board = Board::new();
     let mut server = board.start(
