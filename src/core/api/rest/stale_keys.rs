@@ -11,7 +11,8 @@ use async_io::Timer;
 use solder_base::types::{AlarmKind, KeyRange};
 use solder_mvcc::store::RecordRef;
 
-use crate::{Api, KeyRules};
+use crate::Api;
+use crate::key_rules::KeyRules;
 
 /// The keys in one range that are out of date.
 #[derive(Default)]
