@@ -232,6 +232,8 @@ fn what_others_have_set_up_outlasts_a_token() {
     }
     let temporary = "put devices/m0/heater/rule/mine 'on while m0/door on' --ttl 1h";
     assert_contains(&guest.fails(temporary), "cannot have another lease");
+    let holding = "put devices/m0/heater/wire/m0/door 'follow if-unknown hold'";
+    assert_contains(&guest.fails(holding), "must go off");
 
     // The owner adopts a rule by writing it.
     guest.ok("gpio rule m0/heater mine --while 'm0/door off'");

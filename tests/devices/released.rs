@@ -264,6 +264,9 @@ fn tokens_keep_exactly_their_rights() {
         ("expiring", "read-app write-app"),
     ] {
         assert_eq!(rights_of(&house.client_with_token(name)), rights, "{name}");
+
+        // A token for single devices may not replace the rule of another client.
+        house.client_with_token("admin").ok("del devices/m0/lamp/rule/night");
     }
 
     assert_eq!(house.client_with_token("revoked").error_code("get app/key"), "login-required");

@@ -3,13 +3,12 @@
 //! This applies only to the devices that a member reports. Other programs may keep their own keys
 //! under `devices/`, as they can in etcd.
 
-use std::collections::BTreeMap;
-
 use solder_api::Api;
 use solder_api::codec::ApiResult;
 use solder_api::codec::text::bad_request;
-use solder_base::types::{Error, KeyRange};
-use solder_device_logic::{BoardList, DeviceName, ListedDevice, StoredCommand};
+use solder_device_logic::{DeviceName, StoredCommand};
+
+use super::lookup::{DeviceLookup, read_list};
 
 /// Fails if a member reports one of these devices, because its board would revert a put to its
 /// state.
@@ -31,54 +30,12 @@ pub(super) async fn reject_invalid_commands(
     api: &Api,
     commands: &[(DeviceName, String)],
 ) -> ApiResult {
-    let mut lists = BTreeMap::new();
+    let mut devices = DeviceLookup::default();
     for (device, command) in commands {
-        let mut listed = own_device(api, device).await;
-        if listed.is_none() {
-            if !lists.contains_key(&device.board) {
-                // A store that cannot be read must not hold back an "off".
-                let list = read_list(api, &device.board).await.unwrap_or_default();
-                lists.insert(&device.board, list);
-            }
-            listed = find_device(&lists[&device.board], &device.name);
-        }
-
-        if let Some(listed) = listed {
+        if let Some(listed) = devices.find(api, device).await {
             StoredCommand::check(command, &listed)
                 .map_err(|error| bad_request(format!("cannot set {device}: {error}")))?;
         }
     }
     Ok(())
-}
-
-/// Returns an empty list unless a member has published one under this name.
-async fn read_list(api: &Api, board: &str) -> Result<BoardList, Error> {
-    if !api.member.membership().names_by_id().values().any(|name| name == board) {
-        return Ok(BoardList::default());
-    }
-
-    let (rows, _) = api.member.read_local(KeyRange::single(BoardList::key(board))).await?;
-    let list = rows.first().and_then(|row| BoardList::parse(&row.value));
-    Ok(list.filter(|list| !list.member.is_empty()).unwrap_or_default())
-}
-
-/// A free line takes the commands of a device without any settings.
-fn find_device(list: &BoardList, name: &str) -> Option<ListedDevice> {
-    let device = list.devices.as_ref().and_then(|devices| devices.get(name)).cloned();
-    device.or_else(|| list.lines.iter().any(|line| line.name == name).then(ListedDevice::default))
-}
-
-/// This board knows its own devices even if it is cut off, and cannot publish their list.
-#[cfg(feature = "gpio")]
-async fn own_device(api: &Api, device: &DeviceName) -> Option<ListedDevice> {
-    let agent = crate::api::routes::view(api).ok()?.agent()?;
-    if device.board != api.member.name() || !agent.has_started() {
-        return None;
-    }
-    Some(agent.report(&device.name).await?.device).filter(ListedDevice::exists)
-}
-
-#[cfg(not(feature = "gpio"))]
-async fn own_device(_: &Api, _: &DeviceName) -> Option<ListedDevice> {
-    None
 }

@@ -2,6 +2,7 @@
 //! because other boards of the cluster may have devices.
 
 mod command_author;
+mod lookup;
 mod mistakes;
 pub(super) mod permissions;
 mod rule_limit;

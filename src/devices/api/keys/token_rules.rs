@@ -20,6 +20,8 @@ use solder_device_logic::{
     Automation, DEVICES, DeviceName, Form, IfUnknown, KeyPart, Trigger, lease_of_token,
 };
 
+use super::lookup::DeviceLookup;
+
 /// Fails if a token for single devices would change a `combine` mode, or a rule that is not its own.
 pub(super) async fn check_needs(api: &Api, grant: &TokenGrant, needs: &[Need]) -> ApiResult {
     let mut ranges = Vec::new();
@@ -89,7 +91,13 @@ pub(super) async fn attach(
 
     let lease = lease_of(api, grant)?;
     let mut txn = write.to_txn();
-    attach_in_txn(&mut txn, lease)?;
+    let mut devices = DeviceLookup::default();
+    for (output, part, put) in rule_puts(&mut txn) {
+        set_lease(put, lease)?;
+        if !devices.find(api, &output).await.is_some_and(|output| output.momentary) {
+            make_wire_end_off(put, &part)?;
+        }
+    }
 
     match api.member.leases().grant(lease, limits::LEASE_TTL_MAX_S).await {
         Ok(_) | Err(Error::LeaseExists) => Ok(write.replace(txn)),
@@ -97,21 +105,23 @@ pub(super) async fn attach(
     }
 }
 
-fn attach_in_txn(txn: &mut TxnRequest, lease: LeaseId) -> ApiResult {
+/// Returns the puts of rules at any depth, each with the rule's output and key.
+fn rule_puts(txn: &mut TxnRequest) -> Vec<(DeviceName, KeyPart, &mut PutRequest)> {
+    let mut puts = Vec::new();
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match op {
-            TxnOp::Put(put) => attach_put(put, lease)?,
-            TxnOp::Txn(nested) => attach_in_txn(nested, lease)?,
+            TxnOp::Put(put) => {
+                let key = DeviceName::from_key(&put.key).filter(|(_, part)| part.is_automation());
+                puts.extend(key.map(|(output, part)| (output, part, put)));
+            }
+            TxnOp::Txn(nested) => puts.extend(rule_puts(nested)),
             TxnOp::Range(_) | TxnOp::DeleteRange(_) => {}
         }
     }
-    Ok(())
+    puts
 }
 
-fn attach_put(put: &mut PutRequest, lease: LeaseId) -> ApiResult {
-    let part = DeviceName::from_key(&put.key).map(|(_, part)| part);
-    let Some(part) = part.filter(KeyPart::is_automation) else { return Ok(()) };
-
+fn set_lease(put: &mut PutRequest, lease: LeaseId) -> ApiResult {
     if !put.lease.is_none() && put.lease != lease {
         return Err(bad_request(
             "a rule of a token for single devices ends with that token, so it cannot have another \
@@ -120,14 +130,22 @@ fn attach_put(put: &mut PutRequest, lease: LeaseId) -> ApiResult {
     }
     put.lease = lease;
     put.ignore_lease = false;
+    Ok(())
+}
 
-    // A follow wire without `if-unknown` would leave its output on when it ends.
-    if let Ok(mut automation) = Automation::parse(&part, &String::from_utf8_lossy(&put.value))
+/// Gives a follow wire `if-unknown off`. Any other follow wire can leave its output on when it ends.
+fn make_wire_end_off(put: &mut PutRequest, part: &KeyPart) -> ApiResult {
+    if let Ok(mut automation) = Automation::parse(part, &String::from_utf8_lossy(&put.value))
         && let Form::Wire(wire) = &mut automation.form
         && wire.trigger == Trigger::Follow
-        && wire.if_unknown.is_none()
+        && wire.if_unknown != Some(IfUnknown::Off)
     {
-        wire.if_unknown = Some(IfUnknown::Off);
+        if wire.if_unknown.replace(IfUnknown::Off).is_some() {
+            return Err(bad_request(
+                "a wire of a token for single devices must go off when that token ends. Leave out \
+                 if-unknown",
+            ));
+        }
         put.value = automation.to_string().into_bytes().into();
     }
     Ok(())
