@@ -17,7 +17,7 @@ nightly_jobs=(
     'binary       memory full-board proxies prometheus render archive bad-links'
     'clients      clients stress'
     'differential differential'
-    'packages     packages'
+    'packages     packages pi'
     'maintenance  maintenance'
     'versions     versions'
     'boot         boot'
@@ -69,6 +69,7 @@ nightly_dependencies_of() {
         # The package build locks target/release-lto.
         package-build) echo arm-toolchain release ;;
         packages) echo package-build debian-image ;;
+        pi) echo package-build ;;
         old-packages) echo previous-package ;;
         maintenance | versions) echo amd64-package old-packages debian-image ;;
         boot) echo amd64-package previous-package debian-image ;;
@@ -211,6 +212,8 @@ part_package_build() {
 }
 
 part_packages() { step tests/system/packages.sh target/ci-packages; }
+
+part_pi() { step tests/system/pi.sh target/ci-packages/solder_*_arm64.deb; }
 
 part_previous_package() { step tests/tools/previous-package; }
 
