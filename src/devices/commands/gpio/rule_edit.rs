@@ -128,14 +128,15 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
     Ok(())
 }
 
-/// Most rules release their output when they are removed. For a follow wire, whose output is on
-/// while its input is on, that depends on the board's config file.
+/// Most rules release their output when they are removed. For a follow wire without
+/// `if-unknown`, that depends on the board's config file.
 fn warn_if_level_remains(key: &OutputKey, overview: &Overview) {
     let Ok(Automation { form: Form::Wire(wire), .. }) = stored(key) else { return };
     let output = &key.output;
     let Ok(state) = output_state(output, overview) else { return };
     let verb = match wire.trigger {
         Trigger::Toggle | Trigger::Set(_) => "keeps",
+        Trigger::Follow if wire.if_unknown.is_some() => return,
         Trigger::Follow if state.limit.is_some() || state.mode() != Combine::Latest => return,
         Trigger::Follow => "may keep",
         Trigger::Hold(_) => return,
@@ -190,7 +191,6 @@ pub(super) async fn write(
     if !automation.is_paused {
         output_key::warn_if_suspect(key, &plan);
     }
-    warn_if_level_is_held(key, automation, overview);
     windows::warn(key, automation, overview, session).await;
     Ok(())
 }
@@ -203,26 +203,6 @@ pub(super) fn note_pause(key: &OutputKey, new: &Automation) {
     } else if stored(key).is_ok_and(|old| old.is_paused) {
         errln!("Warning: the paused automation has resumed. To pause it, run `{command} --pause`.");
     }
-}
-
-/// Points out that a plain follow wire leaves the output on when its input fails.
-fn warn_if_level_is_held(key: &OutputKey, automation: &Automation, overview: &Overview) {
-    let Form::Wire(wire) = automation.form else { return };
-    let output = &key.output;
-
-    let holds_level = wire.trigger == Trigger::Follow && wire.if_unknown.is_none();
-    if holds_level && !automation.is_paused && !is_momentary(output, overview) {
-        errln!(
-            "If {} fails or goes offline, {output} will hold its level. Add --if-unknown off to \
-             switch it off instead.",
-            source(key)
-        );
-    }
-}
-
-/// Whether the output gives a pulse instead of keeping a level.
-fn is_momentary(output: &DeviceName, overview: &Overview) -> bool {
-    overview.devices.get(&output.to_string()).is_some_and(|state| state.momentary)
 }
 
 /// What switches the output, for messages.

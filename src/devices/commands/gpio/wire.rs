@@ -50,7 +50,8 @@ pub(crate) struct WireArgs {
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     debounce: Option<Duration>,
     /// What to do with the output while the input has failed or its board is offline: switch it
-    /// off, switch it on, or hold its level.
+    /// off (the default), switch it on, or hold its level. With on and hold, a wire from an input
+    /// also keeps the level while Solder is stopped.
     #[arg(long, value_name = "off|on|hold", conflicts_with_all = ["toggle", "set"], value_parser = IfUnknown::parse)]
     if_unknown: Option<IfUnknown>,
     #[command(flatten)]
@@ -121,7 +122,14 @@ impl WireArgs {
     /// Returns the safety options of the `old` wire that this command does not repeat.
     fn dropped_flags(&self, old: &Form) -> Vec<String> {
         let (times, if_unknown) = match old {
-            Form::Wire(wire) => (vec![("debounce", wire.debounce, self.debounce)], wire.if_unknown),
+            Form::Wire(wire) => {
+                // A follow wire has "off" by default.
+                let is_default = |choice: &IfUnknown| {
+                    *choice == IfUnknown::Off && self.wire().trigger == Trigger::Follow
+                };
+                let if_unknown = wire.if_unknown.filter(|choice| !is_default(choice));
+                (vec![("debounce", wire.debounce, self.debounce)], if_unknown)
+            }
             Form::Threshold(old) => (
                 vec![("min-on", old.min_on, self.min_on), ("min-off", old.min_off, self.min_off)],
                 Some(old.if_unknown).filter(|choice| *choice != IfUnknown::Off),
@@ -157,7 +165,7 @@ impl WireArgs {
 
 /// Sets, pauses, resumes or removes the wire or threshold from an input to an output.
 pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
-    let rule = args.rule()?;
+    let mut rule = args.rule()?;
     let ChangeArgs { pause, resume, remove } = args.change;
     if (pause || resume) && rule != Form::Wire(Wire::default()) {
         return Err(CliError::usage(
@@ -188,6 +196,14 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
         return rule_edit::set_paused(&key, pause, overview, session).await;
     }
 
+    // A stored follow wire without `if-unknown` holds its level, so a new wire spells out "off".
+    if let Form::Wire(wire) = &mut rule
+        && wire.trigger == Trigger::Follow
+        && !is_momentary(&key.output, overview)
+    {
+        wire.if_unknown.get_or_insert(IfUnknown::Off);
+    }
+
     let conditions =
         args.conditions.apply(rule_edit::stored_conditions(&key), overview, session).await?;
     let automation = Automation { form: rule, conditions, is_paused: false };
@@ -195,6 +211,11 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
     print_replaced(&key, &automation, &args);
     rule_edit::note_pause(&key, &automation);
     Ok(())
+}
+
+/// Whether the output gives a pulse instead of keeping a level.
+fn is_momentary(output: &DeviceName, overview: &Overview) -> bool {
+    overview.devices.get(&output.to_string()).is_some_and(|state| state.momentary)
 }
 
 /// Shows the rule that `new` has replaced, so that no option is lost unnoticed.
