@@ -129,6 +129,8 @@ pub enum Blocked {
     Interlock,
     #[display("its limit cannot be read")]
     UnreadableLimit,
+    #[display("it was off, and its board has started with older rules")]
+    Rewind,
     /// This ends without a person, once the board is stable.
     #[display("its board may be in a restart loop")]
     RestartLoop,

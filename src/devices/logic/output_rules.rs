@@ -12,8 +12,7 @@ pub struct OutputRules {
     pub initial: Level,
     /// After a start, the output returns to the level that was last requested.
     pub is_restored: bool,
-    /// `restore = "rules"`: the output starts at `initial`, and then catches up with its
-    /// automations.
+    /// `restore = "rules"`: after a start, the output catches up with its automations.
     pub follows_rules: bool,
     /// With `None`, the output keeps its level when the board is cut off.
     pub failsafe: Option<Failsafe>,
@@ -183,12 +182,15 @@ impl OutputRules {
         }
     }
 
+    /// Tells whether a setting keeps the output off after a start, until a command or its rules give
+    /// a new reason to switch it on.
+    pub fn waits_for_a_reason(&self) -> bool {
+        self.longest_on.is_some() || self.interlock.is_some() || self.pulse.is_some()
+    }
+
     /// Tells whether the output resumes its level after a restart.
     pub(super) fn resumes_level(&self) -> bool {
-        self.is_restored
-            && self.longest_on.is_none()
-            && self.interlock.is_none()
-            && self.pulse.is_none()
+        self.is_restored && !self.waits_for_a_reason()
     }
 }
 

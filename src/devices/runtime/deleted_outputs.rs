@@ -26,7 +26,7 @@ use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Error, KeyRange, NodeId, ReservePurpose, Revision, TxnOp, TxnRequest};
 use solder_cluster::board::record::DEFINED;
 use solder_cluster::member::Cluster;
-use solder_device_logic::{Automation, BoardList, DEVICES, DeviceName, KeyRow};
+use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow};
 
 use super::key_reader::key_row;
 use super::settings::DeviceConfig;
@@ -97,7 +97,7 @@ impl DeletedOutputs {
         let (output, _) = DeviceName::from_key(&row.key)?;
         let is_deleted = self.record.borrow().deleted.contains(&output.name)
             && self.board_names().contains(&output.board);
-        if is_deleted { paused(row) } else { None }
+        if is_deleted { row.with_rule_paused() } else { None }
     }
 
     pub(super) fn pause_in(&self, rows: &mut [KeyRow]) {
@@ -209,7 +209,7 @@ async fn pause_below(cluster: &Cluster, owner: &str) -> Result<(), Error> {
         cluster.read_barrier().await?;
         let (records, _) = cluster.read_matching(range.clone(), Revision(0), is_rule).await?;
         let rules: Vec<KeyRow> =
-            records.into_iter().filter_map(|it| paused(&key_row(it))).collect();
+            records.into_iter().filter_map(|it| key_row(it).with_rule_paused()).collect();
         if rules.is_empty() {
             return Ok(());
         }
@@ -226,16 +226,4 @@ async fn pause_below(cluster: &Cluster, owner: &str) -> Result<(), Error> {
 fn replace_op(row: &KeyRow) -> TxnOp {
     let write = put(row.key.clone(), row.value.clone(), row.lease);
     TxnOp::Txn(Box::new(if_unchanged(row.key.clone(), row.rev.main, vec![write])))
-}
-
-/// Returns `None` unless the row is a valid rule that is not paused.
-fn paused(row: &KeyRow) -> Option<KeyRow> {
-    let (_, part) = DeviceName::from_key(&row.key).filter(|(_, part)| part.is_automation())?;
-    let rule = Automation::parse(&part, &String::from_utf8_lossy(&row.value)).ok()?;
-    if rule.is_paused {
-        return None;
-    }
-
-    let value = Automation { is_paused: true, ..rule }.to_string();
-    Some(KeyRow { value: value.into_bytes().into(), ..row.clone() })
 }

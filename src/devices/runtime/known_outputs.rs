@@ -9,8 +9,8 @@
 //! The file is overwritten in place and never synced, so that it adds little wear. After a power
 //! cut it can be outdated or unreadable, but then the store has the same facts.
 //!
-//! `index` lets a cluster's only voter notice that its SD card has dropped the last writes. No
-//! other member could tell it in time.
+//! `index` lets a cluster's only voter notice that its SD card has dropped the last writes. Any
+//! other member gets those writes again from the cluster.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -156,9 +156,9 @@ impl DeviceAgent {
         });
     }
 
-    /// Shows in the status what the board has kept after a rewind.
+    /// Shows in the status how devices have started differently from their keys.
     pub(super) fn report_kept_outputs(&mut self) {
-        let kept = self.controller.kept_after_rewind();
+        let kept = self.controller.kept_at_start();
         if *kept == self.known.reported {
             return;
         }
@@ -175,18 +175,33 @@ impl DeviceAgent {
 }
 
 fn kept_condition(kept: &BTreeMap<String, Kept>) -> Condition {
-    let mut facts = Vec::new();
-    for (name, Kept { state, limit }) in kept {
-        if let Some(state) = state {
-            facts.push(format!("kept {name} {state}"));
+    let mut after_rewind = Vec::new();
+    let mut others = Vec::new();
+    for (name, kept) in kept {
+        if kept.is_from_backup {
+            others.push(format!(
+                "{name} is on as in the backup, and switches nothing on until you set it again"
+            ));
+        } else if let Some(state) = &kept.state {
+            after_rewind.push(format!("kept {name} {state}"));
+        } else if kept.is_cut_short {
+            others.push(format!("{name} was on before the restart, and stays off"));
         }
-        if limit.is_some() {
-            facts.push(format!("kept the limit of {name}"));
+
+        if kept.limit.is_some() {
+            after_rewind.push(format!("kept the limit of {name}"));
+        }
+        for part in &kept.paused {
+            after_rewind.push(format!("paused '{}' of {name} again", part.automation_id()));
         }
     }
 
-    OUTPUTS_KEPT.report(format!(
-        "this board's store was replaced or has lost writes. Solder {}",
-        facts.join(", ")
-    ))
+    if !after_rewind.is_empty() {
+        let kept = after_rewind.join(", ");
+        others.insert(
+            0,
+            format!("this board's store was replaced or has lost writes. Solder {kept}"),
+        );
+    }
+    OUTPUTS_KEPT.report(others.join("; "))
 }

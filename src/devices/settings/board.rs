@@ -97,6 +97,7 @@ fn devices(
     warnings.extend(mistakes.iter().map(ToString::to_string));
     for (name, device) in &mut devices {
         round_up_levels(name, device, warnings);
+        warn_about_unused_initial(name, device, warnings);
     }
     warn_about_shared_lines(&devices, warnings);
     unify_interlock_pauses(&mut devices, warnings);
@@ -183,6 +184,15 @@ fn round_up_levels(name: &str, device: &mut DeviceConfig, warnings: &mut Vec<Str
             ));
             *level = Level::ON;
         }
+    }
+}
+
+fn warn_about_unused_initial(name: &str, device: &DeviceConfig, warnings: &mut Vec<String>) {
+    if device.rules.initial.is_on() && device.rules.longest_on.is_some() {
+        warnings.push(format!(
+            "device {name}: initial has no effect, because an output with longest-on starts off. \
+             Remove either setting"
+        ));
     }
 }
 

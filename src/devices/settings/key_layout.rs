@@ -4,7 +4,7 @@
 use solder_base::types::Bytes;
 use solder_cluster::board::DeviceKeys;
 use solder_device_logic::controller::is_automatic_cause;
-use solder_device_logic::{Action, DEVICES, DeviceName, KeyPart, Level};
+use solder_device_logic::{Action, Automation, DEVICES, DeviceName, KeyPart, Level};
 
 /// The layout of the keys under `devices/`.
 #[derive(Debug)]
@@ -47,6 +47,13 @@ impl DeviceKeys for DeviceKeyLayout {
         Action::parse(&String::from_utf8_lossy(command)).is_ok_and(|action| {
             matches!(action, Action::Level(Level::OFF) | Action::Keep(Level::OFF))
         })
+    }
+
+    fn is_paused_rule(&self, key: &[u8], value: &[u8]) -> bool {
+        let Some((_, part)) = DeviceName::from_key(key) else { return false };
+        part.is_automation()
+            && Automation::parse(&part, &String::from_utf8_lossy(value))
+                .is_ok_and(|rule| rule.is_paused)
     }
 }
 

@@ -77,6 +77,12 @@ impl SimStore {
         rows
     }
 
+    /// Goes back to this revision, as a restore does.
+    pub(crate) fn roll_back(&mut self, revision: usize) {
+        self.rows = self.rows_at(revision);
+        self.history.truncate(revision);
+    }
+
     /// Applies the operations in one revision.
     pub(crate) fn write(&mut self, ops: Vec<TxnOp>) {
         self.txn(&unconditional(ops)).unwrap();

@@ -27,7 +27,7 @@ struct Write {
     /// The start of the key, for people.
     name: String,
     key_crc: u32,
-    /// `None` for a delete.
+    /// `None` for a delete, and for the pause of a rule.
     value_crc: Option<u32>,
 }
 
@@ -102,8 +102,16 @@ impl WriteCollector {
         if self.list.writes.len() == WRITES_MAX {
             self.list.writes.pop_front();
         }
-        let value_crc = (!record.tombstone).then(|| crc32fast::hash(self.essence(record)));
+        let value_crc = (!self.is_removal(record)).then(|| crc32fast::hash(self.essence(record)));
         self.list.writes.push_back(Write { revision: record.rev.main.0, name, key_crc, value_crc });
+    }
+
+    /// A board that has lost the removal of a rule pauses that rule, so the two count as equal.
+    fn is_removal(&self, record: &RevRecord) -> bool {
+        let devices = self.devices.as_ref();
+        record.tombstone
+            || devices
+                .is_some_and(|(devices, _)| devices.is_paused_rule(&record.key, &record.value))
     }
 
     /// After a restart, a board writes a client's "off for 1h" again as "off". So only the first

@@ -27,6 +27,8 @@ pub trait DeviceKeys: Debug + Sync {
 
     /// Returns whether this value of a command key is a plain "off".
     fn switches_off(&self, command: &[u8]) -> bool;
+
+    fn is_paused_rule(&self, key: &[u8], value: &[u8]) -> bool;
 }
 
 /// Recognizes the commands that a board has written for its own output, as at a shutdown. The board

@@ -248,6 +248,10 @@ mod tests {
             false
         }
 
+        fn is_paused_rule(&self, _: &[u8], _: &[u8]) -> bool {
+            false
+        }
+
         fn switches_off(&self, _: &[u8]) -> bool {
             false
         }

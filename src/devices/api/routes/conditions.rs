@@ -205,6 +205,9 @@ fn blocked_fix(output: &str, blocked: Blocked) -> String {
                  resumes once the board is stable, or after `solder gpio set {output} auto`"
             );
         }
+        Blocked::Rewind => {
+            return format!("check its rules with `solder gpio why {output}`, and {resume}");
+        }
         Blocked::UnreadableLimit | Blocked::Other => return resume,
     };
     format!("{resume}. To let it resume automatically, set {setting} in the board's config file")

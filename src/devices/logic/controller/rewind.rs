@@ -4,42 +4,47 @@
 //!
 //! Each rewind changes the [`Stamp`](super::saved::Stamp) that the board puts on the state of its
 //! outputs. Keys with another stamp are *inherited*: they have an unknown age, and say nothing
-//! about the hardware. An output with inherited keys starts as the first row says that applies:
+//! about the hardware. If the board's [`KnownOutputs`](super::KnownOutputs) has such an output as
+//! off, the output starts from that record, as after an ordinary restart. Otherwise `output::start`
+//! is told that its state is inherited.
 //!
-//! | the output | it starts |
-//! |---|---|
-//! | was off, according to the board's [`KnownOutputs`](super::KnownOutputs) | off, as after an ordinary restart |
-//! | has safety settings | at its safe level |
-//! | any other | at the level in the keys |
-//!
-//! In the first two cases, a pending command is dropped unless it has the same effect. The first
-//! report replaces the stamp and the command in one transaction, so a restart at any moment gives
-//! the same result.
+//! A pending command in inherited keys is dropped unless it has the same effect as the start. The
+//! first report replaces the stamp and the command in one transaction, so a restart at any moment
+//! gives the same result.
 //!
 //! Virtual switches and set points keep the state that the board knew, because an older state could
 //! make a rule switch on.
 //!
-//! The store may also have lost an override, or brought back a rule. The output is then *held*:
-//! rules that already want it on are overridden, as by a plain "off".
+//! The store may also have an older form of a rule. An output that was off is then *held* (see
+//! `output::kept_off`). A board that is one of several voters cannot tell a loss of writes from an
+//! ordinary lag, and need not: it holds the output until it has read the cluster's rules.
 //!
-//! Limits, `off for` and `off keep` are in the guard file, which outlasts a change of the stamp.
+//! Limits, `off for`, `off keep` and the pause or removal of a rule are in the guard file, which
+//! outlasts a change of the stamp.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use super::Controller;
 use super::cluster::DeviceKeys;
 use super::common::{Changes, Cursor};
 use super::device::Device;
+use super::output::{Hold, Output, Provenance};
 use super::saved::{KnownState, SavedState};
-use crate::{Action, KeyPart, Level};
+use crate::{Action, KeyPart, KeyRow, Level};
 
-/// What the board has kept of one device, although the store lacked it.
+/// How a device has started differently from what its keys said.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
     /// Its level, or the value of a set point.
     pub state: Option<String>,
     pub limit: Option<String>,
+    /// The revived rules that the board has paused again.
+    pub paused: BTreeSet<KeyPart>,
+    /// A command had the output on, and the start has not resumed it.
+    pub is_cut_short: bool,
+    /// See `SavedState::from_backup`.
+    pub is_from_backup: bool,
 }
 
 /// One device's part of [`KnownOutputs`](super::KnownOutputs).
@@ -60,20 +65,36 @@ pub(super) struct RewindState {
 impl Controller {
     /// Returns the state from which an output starts instead of its inherited keys. `None`: its
     /// keys apply.
-    pub(super) fn state_after_rewind(&self, name: &str) -> Option<SavedState> {
-        let settings = self.devices.output(name)?.settings();
+    pub(super) fn state_after_rewind(&self, name: &str) -> Option<(SavedState, Provenance)> {
+        let device = self.devices.get(name)?;
+        let has_safety_settings = device.output()?.settings().has_safety_settings();
+        let is_virtual = device.spec().is_virtual();
         if !self.has_inherited_keys(name) {
             return None;
         }
 
-        if let Some(known) = self.config.known.states.get(name) {
-            return Some(known.state.clone());
+        // An "on" in the record may be outdated, so it can only confirm the level in the keys.
+        let known = self.config.known.states.get(name).map(|known| &known.state);
+        if let Some(known) = known.filter(|known| is_virtual || !known.level().is_on()) {
+            return Some((known.clone(), Provenance::Own));
         }
-        settings.has_safety_settings().then(|| SavedState {
-            millionths: settings.safe_level().as_millionths(),
-            timed: self.keys.device(name).saved().is_some_and(|saved| saved.timed),
-            ..SavedState::default()
-        })
+
+        // No backup has the board, so a command has been waiting for its first start.
+        let keys = self.keys.device(name);
+        let is_first_start = self.keys.list().is_none() && !keys.has(KeyPart::Saved);
+        if is_first_start && keys.has_new_command() && !has_safety_settings {
+            return None;
+        }
+
+        let recorded = known.map_or(Level::OFF, SavedState::level);
+        let mut stored = device.stored_state(&self.keys);
+        device.discard_if_inverted(&mut stored, &self.keys);
+        let mut state = stored.into_state();
+        state.cut_short |= recorded.is_on();
+        if has_safety_settings || (!is_virtual && !recorded.is_on()) {
+            state.forget_rules();
+        }
+        Some((state, Provenance::Inherited { recorded }))
     }
 
     fn has_inherited_keys(&self, name: &str) -> bool {
@@ -93,11 +114,14 @@ impl Controller {
         let keys = self.keys.device(name);
         let is_comparable = |state: &SavedState| self.stamp.is_from_directory(&state.incarnation);
 
-        // An "on" in the record may be outdated, so it applies only if there are no keys.
+        // An "on" in the record may be outdated. But a virtual switch has no safe level, so its
+        // newest state is best.
+        let is_virtual = self.devices[name].spec().is_virtual();
         let has_keys = keys.has(KeyPart::Saved) || keys.has(KeyPart::Set);
         let known = self.config.known.states.get(name).map(|known| known.state.clone());
         let known = known.filter(|state| {
-            !has_keys || state.value.is_some() || (is_comparable(state) && !state.level().is_on())
+            let applies = !has_keys || state.value.is_some() || is_comparable(state);
+            applies && (is_virtual || !state.level().is_on())
         });
 
         let candidates = [known, file.filter(is_comparable)];
@@ -116,10 +140,17 @@ impl Controller {
 
     /// Tells whether a command that was pending in inherited keys must be dropped.
     pub(super) fn is_command_rewound(&self, name: &str) -> bool {
-        let Some(state) = self.state_after_rewind(name) else { return false };
+        let Some((state, provenance)) = self.state_after_rewind(name) else { return false };
+        let Some(output) = self.devices.output(name) else { return false };
+
+        let start_level = output.level_at_start(&state, provenance);
         match self.keys.device(name).action() {
-            Some(Action::Level(level)) => level != state.level(),
-            Some(Action::Keep(Level::OFF)) => state.level().is_on(),
+            Some(Action::Level(level)) => level > start_level,
+            Some(Action::Keep(Level::OFF)) => false,
+            // Its end would also end a plain "off" or a block.
+            Some(Action::Timed(Level::OFF, _)) => {
+                provenance == Provenance::Own || output.settings().has_safety_settings()
+            }
             _ => true,
         }
     }
@@ -128,18 +159,30 @@ impl Controller {
     pub(super) fn update_hold(&mut self, name: &str) {
         let Some(known) = self.config.known.states.get(name) else { return };
         let keys = self.keys.device(name);
-        let is_overridden = known.state.rules.as_ref().is_some_and(|rules| rules.overridden);
-        let is_held = if self.has_inherited_keys(name) {
-            is_overridden || known.rules_crc != rules_crc(keys)
+
+        // An edit that is newer than the record has merely come too late for it.
+        let is_in_record = |row: &KeyRow| row.rev.main.0 <= self.config.known.revision;
+        let hold = if known.state.level().is_on() || known.rules_crc == rules_crc(keys) {
+            Hold::None
+        } else if self.has_inherited_keys(name) {
+            Hold::Lasting
+        } else if active_rules(keys).all(is_in_record) {
+            Hold::UntilSync
         } else {
-            // The board runs without its store.
-            is_overridden && !keys.has(KeyPart::Saved)
+            Hold::None
         };
 
         // An alarm must never be suppressed.
         let Some(device) = self.devices.get_mut(name).filter(|it| !it.spec().alert) else { return };
         if let Some(output) = device.output_mut() {
-            output.set_held(is_held && !known.state.level().is_on());
+            output.set_hold(hold);
+        }
+    }
+
+    /// The board has read the cluster's rules.
+    pub(super) fn end_hold_until_sync(&mut self, name: &str) {
+        if let Some(output) = self.devices.output_mut(name) {
+            output.set_hold(Hold::None);
         }
     }
 
@@ -154,8 +197,9 @@ impl Controller {
                 let has_pending_on =
                     keys.has_new_command() && keys.action().is_some_and(|it| it.level().is_on());
                 let is_held = output.is_held() && output.rules().has_rules();
-                self.state_after_rewind(name).is_some_and(|state| {
-                    state.level() != stored.level() || has_pending_on || is_held
+                self.state_after_rewind(name).is_some_and(|(state, provenance)| {
+                    let level = output.level_at_start(&state, provenance);
+                    level != stored.level() || has_pending_on || is_held
                 })
             }
             None => self.has_inherited_keys(name) && device.saved().value != stored.value,
@@ -163,16 +207,34 @@ impl Controller {
         let state = describe_state(device).filter(|_| differs);
         let mut limit = self.guards.carried_limit(name).map(str::to_owned);
         limit.take_if(|limit| keys.text(KeyPart::Limit).as_ref() == Some(limit));
-        self.rewind.kept.insert(name.to_owned(), Kept { state, limit });
+
+        let kept = Kept {
+            state,
+            limit,
+            paused: self.guards.revived_rules(keys).cloned().collect(),
+            is_cut_short: device.output().is_some_and(Output::is_cut_short),
+            is_from_backup: device.output().is_some_and(Output::is_from_backup),
+        };
+        self.rewind.kept.insert(name.to_owned(), kept);
     }
 
-    /// Returns what the board has kept after a rewind, and what has not changed since.
-    pub fn kept_after_rewind(&mut self) -> &BTreeMap<String, Kept> {
+    /// Returns how devices have started differently from their keys, as far as that still holds.
+    pub fn kept_at_start(&mut self) -> &BTreeMap<String, Kept> {
         self.rewind.kept.retain(|name, kept| {
             if kept.state != self.devices.get(name).and_then(describe_state) {
                 kept.state = None;
             }
             kept.limit.take_if(|limit| self.guards.limit(name) != Some(limit));
+
+            let keys = self.keys.device(name);
+            let is_paused = |part: &KeyPart| {
+                keys.row(part.clone()).is_some_and(|row| !is_active_rule(part, row))
+            };
+            kept.paused.retain(is_paused);
+
+            let output = self.devices.output(name);
+            kept.is_cut_short &= output.is_some_and(Output::is_cut_short);
+            kept.is_from_backup &= output.is_some_and(Output::is_from_backup);
             *kept != Kept::default()
         });
         &self.rewind.kept
@@ -212,7 +274,7 @@ impl Controller {
         let Some(output) = device.output() else { return state.value.map(|_| current()) };
 
         let is_virtual = device.spec().is_virtual();
-        if state.level().is_on() && (!is_virtual || output.settings().has_safety_settings()) {
+        if state.level().is_on() && output.settings().has_safety_settings() {
             return None;
         }
         if self.link.has_synced() || output.is_commanded() {
@@ -220,7 +282,9 @@ impl Controller {
         }
 
         // Until the first sync, the board may lack the rules, and the level of a virtual switch.
-        self.config.known.states.get(name).cloned().or_else(|| (!is_virtual).then(current))
+        let known = self.config.known.states.get(name);
+        let known = known.filter(|known| is_virtual || !known.state.level().is_on());
+        known.cloned().or_else(|| (!is_virtual).then(current))
     }
 }
 
@@ -237,13 +301,21 @@ pub(super) fn is_recorded(part: &KeyPart) -> bool {
     part.is_automation() || matches!(part, KeyPart::Saved | KeyPart::Limit | KeyPart::Combine)
 }
 
+/// Tells whether this row holds a combine mode, or an automation that is not paused.
+pub(super) fn is_active_rule(part: &KeyPart, row: &KeyRow) -> bool {
+    let is_rule = part.is_automation() || *part == KeyPart::Combine;
+    is_rule && !row.tombstone && !row.value.starts_with(b"paused")
+}
+
+fn active_rules(keys: &DeviceKeys) -> impl Iterator<Item = &KeyRow> {
+    keys.rows().iter().filter(|(part, row)| is_active_rule(part, row)).map(|(_, row)| row)
+}
+
 fn rules_crc(keys: &DeviceKeys) -> u32 {
     let mut crc = crc32fast::Hasher::new();
-    for (part, row) in keys.rows() {
-        if part.is_automation() || *part == KeyPart::Combine {
-            crc.update(&row.key);
-            crc.update(&row.value);
-        }
+    for row in active_rules(keys) {
+        crc.update(&row.key);
+        crc.update(&row.value);
     }
     crc.finalize()
 }

@@ -109,6 +109,7 @@ impl Controller {
             let is_new = !existing.contains(&name);
             let own = self.own_state(&name, Some(self.devices[&name].saved().clone()));
             self.devices[&name].restore_number(now, own, self.keys.device(&name));
+            self.end_hold_until_sync(&name);
             self.finish_output_startup(now, &name, is_new);
             self.record_kept(&name);
         }

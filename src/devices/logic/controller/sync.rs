@@ -194,11 +194,12 @@ impl Controller {
             | KeyPart::Schedule
             | KeyPart::Limit
             | KeyPart::Combine => {
-                // A limit may be this board's own write, but a rule is an operator's decision.
-                if part != KeyPart::Limit
+                // A limit or a pause may be this board's own write, and no removal may switch an
+                // output on. Any other edit is an operator's decision.
+                if rewind::is_active_rule(&part, row)
                     && let Some(output) = self.devices.output_mut(name)
                 {
-                    output.set_held(false);
+                    output.release_hold();
                 }
 
                 // A rename deletes a key and puts another, and both must apply together.
@@ -319,6 +320,7 @@ impl Controller {
 
         self.keys.mark_consumers_changed();
         self.devices.wake_all();
+        self.guards.pause_revived_rules(name, &mut self.keys, self.link.has_synced());
         if !self.link.has_synced() {
             self.update_hold(name);
         }
@@ -326,7 +328,11 @@ impl Controller {
         self.load_limit(name);
         let mut unread = BTreeSet::new();
         if let Some(device) = self.devices.get_mut(name) {
-            unread.extend(device.load_rules(self.keys.device(name), &self.link));
+            let loaded = device.load_rules(self.keys.device(name), &self.link);
+            unread.extend(loaded.unread);
+            for (part, revision) in loaded.withdrawn {
+                self.guards.record_withdrawal(name, &part, revision);
+            }
         }
         let new_inputs = self.update_readers(name);
         unread.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));

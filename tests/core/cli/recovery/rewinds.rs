@@ -31,7 +31,7 @@ const ON: &str = "set $ on";
 const OFF: &str = "set $ off";
 
 /// Each output, its settings, and the `gpio` commands that switch it on and off.
-const OUTPUTS: [(&str, &str, &str, &str); 14] = [
+const OUTPUTS: [(&str, &str, &str, &str); 15] = [
     ("lamp", "", ON, OFF),
     ("sign", "initial = 'on'", ON, OFF),
     ("pump", "failsafe = 'off'", ON, OFF),
@@ -43,6 +43,7 @@ const OUTPUTS: [(&str, &str, &str, &str); 14] = [
     ("stove", "", ON, "limit $ --while 'shed/mains off'"),
     ("fan", "", WHILE_MAINS, OFF),
     ("boiler", "", WHILE_COLD, OFF),
+    ("grill", "", WHILE_COLD, "rule $ warm --pause"),
     ("mister", "", WHILE_MAINS, "rule $ run --remove"),
     ("sauna", "", "rule $ run --while 'shed/away off'", "set shed/away on"),
     ("floor", "", "rule $ warm --while 'shed/temp below shed/target'", "set shed/target 5"),
@@ -83,7 +84,8 @@ fn switch_all_off(shed: &Service, relays: &Relays) {
     }
     wait::until("the board has recorded its outputs", || {
         let record = shed.read("data/past/outputs.json");
-        OUTPUTS.iter().all(|(name, ..)| record.contains(&format!("\"{name}\":")))
+        let is_off = |name| record.contains(&format!(r#""{name}":{{"state":{{"millionths":0,"#));
+        OUTPUTS.iter().all(|(name, ..)| is_off(name))
     });
     relays.clear_history();
 }
@@ -149,6 +151,20 @@ fn a_restore() {
 
     assert_all_stay_off(&shed, &relays);
     assert_status_names_what_was_kept(&shed);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restore_and_then_a_restart() {
+    let (shed, relays) = start_shed();
+    let backup = save_backup(&shed, "backup");
+    switch_all_off(&shed, &relays);
+    restore_backup(&shed, &backup);
+    wait_for_value(&shed, "devices/shed/boiler/set", "off");
+
+    shed.systemctl("restart");
+
+    assert_all_stay_off(&shed, &relays);
 }
 
 #[test]
@@ -269,7 +285,7 @@ fn a_salvage_of_a_card_that_has_rejected_the_last_writes() {
     relays.clear_history();
     restore_backup(&shed, &shed.path("salvaged").display().to_string());
 
-    relays.wait_until_on("stove");
+    relays.wait_until_on("radiator");
     wait_for_value(&shed, "devices/shed/lamp/set", "off");
     assert!(!relays.history("lamp").contains("on"));
 }

@@ -1,7 +1,7 @@
 //! A backup may record that a pump was on. Restoring it weeks later must not start that pump.
 //!
 //! After a restore, an output with a safety setting (`failsafe` or `longest-on`) is switched off.
-//! Any other output resumes its level from the backup, unless it was off (see `rewinds`).
+//! Any other output resumes its level from the backup only if the board's SD card confirms it.
 //!
 //! The key `devices/BOARD/NAME` has a device's current value, and `devices/BOARD/NAME/set` has the
 //! last command for it. Each board is a real server under a simulated systemd.
@@ -80,8 +80,12 @@ impl Relays {
 #[track_caller]
 fn assert_only_the_lamp_resumes(shed: &Service, relays: &Relays) {
     relays.wait_until_on("lamp");
+    assert_stay_off(shed, relays, &SAFE_OUTPUTS);
+}
 
-    for output in SAFE_OUTPUTS {
+#[track_caller]
+fn assert_stay_off(shed: &Service, relays: &Relays, outputs: &[&str]) {
+    for output in outputs {
         // The board also overwrites the backup's command, so that it cannot take effect later.
         wait_for_value(shed, &format!("devices/shed/{output}/set"), "off");
         wait::until(&format!("{output} is off"), || relays.history(output).contains("off"));
@@ -142,7 +146,8 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     fs::write(shed.path("data/devices.live"), latest_levels).unwrap();
     relays.clear_history();
     shed.systemctl("restart");
-    assert_only_the_lamp_resumes(&shed, &relays);
+    assert_stay_off(&shed, &relays, &["lamp", "pump", "plug", "valve"]);
+    wait_for_condition(&shed, "outputs-kept");
 
     // An ordinary restart resumes safe outputs again.
     switch(&shed, &["pump"], "on");

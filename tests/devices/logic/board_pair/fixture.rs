@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, LeaseId};
 use solder_device_logic::controller::{
-    CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, GracePeriods, Guards,
+    CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, GracePeriods, Guards, Kept,
     ReportCheck, Restarts, Role, SavedOutputs, WallClock,
 };
 use solder_device_logic::{
@@ -22,6 +22,7 @@ use solder_device_logic::{
 };
 
 use super::hardware::Hardware;
+use crate::record::Record;
 use crate::store::{SimStore, delete_op, put_op};
 use crate::time::{GRACE, calendar, secs, unix_s};
 
@@ -77,6 +78,7 @@ pub(crate) struct PairMember {
     pub(crate) durable_file: SavedOutputs,
     /// The conditions and commands that keep outputs off. This file is always synced.
     guard_file: Guards,
+    pub(crate) record: Record,
     /// How often the board has synced a file to its disk.
     pub(crate) durable_writes: u64,
 }
@@ -146,13 +148,16 @@ impl BoardPair {
 
         let config = Config {
             board: ["hall", "shed"][board].to_owned(),
-            // As on a board whose data directory an older version may have used.
-            has_always_stamped: false,
-            rewinds: 0,
-            known: Default::default(),
+            // The first data directory is one that an older version may have used.
+            has_always_stamped: !member.record.directory.is_empty(),
+            rewinds: member.record.rewinds,
+            known: member.record.known.clone(),
             start_number: member.start_count,
             // The list of lines and devices that the board publishes in `devices/BOARD`.
-            list: BoardList::default(),
+            list: BoardList {
+                incarnation: member.record.directory.clone(),
+                ..BoardList::default()
+            },
             devices: member.devices.clone(),
             allows_free_lines: false,
             report_bytes_per_day: 20_000_000,
@@ -333,6 +338,12 @@ impl BoardPair {
         serde_json::from_str(&self.store.text(&format!("devices/{device}/info"))).unwrap()
     }
 
+    /// Returns what `solder status` says about the start of a device.
+    pub(crate) fn kept(&mut self, board: usize, name: &str) -> Kept {
+        let kept = self.with_controller(board, |it, _| it.kept_at_start().get(name).cloned());
+        kept.unwrap_or_default()
+    }
+
     /// Returns the part of an output's report that explains its level.
     pub(crate) fn level_explanation(&self, output: &str) -> Control {
         self.report(output).control.unwrap()
@@ -406,6 +417,9 @@ impl BoardPair {
         let is_busy = !effects.is_empty();
         if !is_busy && let Err(difference) = controller.audit(uptime) {
             panic!("{difference}");
+        }
+        if !is_busy {
+            member.record.update(controller);
         }
         for effect in effects {
             self.execute(board, uptime, effect);
@@ -492,6 +506,18 @@ impl BoardPair {
 }
 
 impl PairMember {
+    /// A new data directory gets only the record and the guards of the old one.
+    pub(crate) fn replace_directory(&mut self) {
+        self.record.replace_directory();
+        self.durable_file.clear();
+    }
+
+    pub(crate) fn replace_card(&mut self) {
+        self.replace_directory();
+        self.record.known = Default::default();
+        self.guard_file.clear();
+    }
+
     fn next_wakeup(&self) -> Option<Duration> {
         Some(self.started_at + self.controller.as_ref()?.next_wakeup()?)
     }

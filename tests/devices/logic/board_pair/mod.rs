@@ -21,6 +21,7 @@ mod overrides;
 mod safety;
 mod schedules;
 mod stale_store;
+mod starts;
 mod thermostat;
 mod timed_off;
 mod upgrade;

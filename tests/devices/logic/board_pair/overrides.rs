@@ -66,21 +66,21 @@ fn off_for_counts_downtime_only_with_a_trusted_clock() {
 #[test]
 fn override_ends_with_a_window_that_was_removed_during_the_downtime() {
     let mut pair = setup(OutputRules::default());
-    pair.put("shed/relay/rule/held", "while shed/button on");
-    pair.put("shed/relay/rule/lunch", "while 13:00 to 14:00");
-    pair.command(SHED, "relay", "on");
+    pair.put("shed/relay/rule/lunch", "while 11:00 to 14:00");
+    pair.command(SHED, "relay", "off");
     pair.wait(secs(10));
 
     pair.stop(SHED);
     pair.delete("shed/relay/rule/lunch");
+    pair.put("shed/relay/rule/released", "while shed/button off");
     pair.wait(3 * HOUR);
     let wall_clock_start_s = pair.wall_clock_start_s.take();
     pair.start(SHED);
-    assert!(pair.is_on_after("relay", secs(10)));
+    assert!(!pair.is_on_after("relay", secs(10)));
 
     pair.wall_clock_start_s = wall_clock_start_s;
     pair.run_until_idle();
-    assert!(!pair.is_on("relay"));
+    assert!(pair.is_on("relay"));
 }
 
 /// Both wires give the command "on", but only a button press counts as the act of a person.

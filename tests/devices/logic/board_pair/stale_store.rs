@@ -50,7 +50,7 @@ fn threshold_takes_over_from_an_override_that_ended_before_the_first_reading() {
 }
 
 #[test]
-fn stale_on_override_ends_when_the_board_reconnects() {
+fn stale_on_override_is_not_restored() {
     // The schedule is closed, so with `all` the rules want the heater off, whatever the switch
     // does. The wire lets the test cause a change of a rule that does not end the override.
     let mut pair = setup();
@@ -64,14 +64,13 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     pair.command(HALL, "heater", "off");
     pair.wait(secs(5));
 
-    // Moving the switch makes the board save its stale "on" again, with a higher version than the
-    // cluster's "off". The higher version normally wins, but the override must end anyway: the
-    // "off" is newer than the state that the board started with.
+    // The board has lost its record too. Moving the switch makes it save its state again, with a
+    // higher version than the cluster's "off".
     pair.cut_power(HALL);
+    pair.boards[HALL].record = Default::default();
     pair.start_offline(HALL, &stale_store);
     pair.set_input(HALL, "switch", Level::ON);
-    // Until it reconnects, the board obeys the `on keep` in its stale store.
-    assert!(pair.is_on("heater"));
+    assert!(!pair.is_on("heater"));
 
     pair.connect(HALL);
     assert!(!pair.is_on("heater"));
@@ -109,6 +108,7 @@ fn file_from_before_the_first_decision_does_not_undo_a_command() {
         let millionths = Level::ON.as_millionths();
         let incarnation = incarnation.to_owned();
         let first = SavedState { millionths, incarnation, ..SavedState::default() };
+        pair.boards[HALL].record = Default::default();
         pair.boards[HALL].durable_file.insert("heater".into(), first);
         pair.start(HALL);
 

@@ -29,9 +29,23 @@ use crate::time::{millis, secs};
 /// ending at the same instant.
 const STEP_TIME: Duration = millis(61_013);
 
-/// At the end of `on for`, version 0.2.0 left the relay off although its follow wire was on.
-const CORRECTED: [&str; 2] =
-    ["line 43, step 25: the relay is on", "line 73, step 11: the relay is on"];
+/// The first difference of each run that has one.
+const CORRECTED: [&str; 8] = [
+    // A start ends a manual "on" against the rules.
+    "line 11, step 10: the relay is off",
+    "line 20, step 23: the relay is off",
+    "line 25, step 21: the relay is off",
+    // At the end of `on for`, version 0.2.0 left the relay off although its follow wire was on.
+    "line 43, step 25: the relay is on",
+    // As in line 11.
+    "line 48, step 21: the relay is off",
+    // A plain "off" against a threshold outlasts a power cut.
+    "line 58, step 12: the relay is off",
+    // As in line 43.
+    "line 73, step 11: the relay is on",
+    // The schedule has taken over from a manual "on", so the relay goes off during the restart.
+    "line 86, step 11: the relay has gone on more often",
+];
 
 #[derive(Deserialize)]
 struct RecordedRun {
@@ -151,6 +165,8 @@ fn apply(pair: &mut BoardPair, step: &Step) {
         Step::Upgrade { revision, keys, file } => {
             pair.cut_power(HALL);
             pair.cut_power(SHED);
+            pair.boards[HALL].record = Default::default();
+            pair.boards[SHED].record = Default::default();
             pair.store = restore_store(*revision, keys);
             pair.boards[SHED].durable_file = file.clone();
             pair.start_both();

@@ -99,13 +99,11 @@ impl World {
 
     fn record_start(&mut self, board_id: BoardId, local_rows: &[KeyRow]) {
         let outdated = self.outdated_saved_state(board_id, local_rows);
+        let has_saved_off = self.has_saved_plain_off(board_id, local_rows);
         let board = &self.boards[board_id];
         let observer = &mut self.observers[board_id];
         observer.restart(board, local_rows);
-        if let Some(saved) = &outdated {
-            let is_overridden = saved.rules.as_ref().is_some_and(|rules| rules.overridden);
-            observer.model.may_have_outdated_off |= is_overridden && !saved.level().is_on();
-        }
+        observer.model.may_have_restored_off |= has_saved_off;
         observer.view.has_restored_outdated_on = outdated.is_some_and(|it| it.level().is_on());
 
         for (name, input) in &board.inputs {
@@ -113,6 +111,22 @@ impl World {
         }
         // The inputs' initial levels must not count as button presses.
         observer.view.clear_input_changes();
+    }
+
+    /// Returns whether a copy of the boiler's saved state has a plain "off" against its rules.
+    fn has_saved_plain_off(&self, board_id: BoardId, local_rows: &[KeyRow]) -> bool {
+        let key = format!("devices/b{board_id}/{BOILER}/saved");
+        let rows = local_rows.iter().chain(self.store.rows.values());
+        let in_keys = rows.filter(|row| row.key[..] == *key.as_bytes());
+        let in_keys = in_keys.map(|row| serde_json::from_slice(&row.value).unwrap());
+
+        let board = &self.boards[board_id];
+        let files = [&board.volatile_file, &board.durable_file];
+        let in_files = files.into_iter().filter_map(|file| file.get(BOILER).cloned());
+
+        in_keys.chain(in_files).any(|saved: SavedState| {
+            !saved.level().is_on() && saved.rules.is_some_and(|rules| rules.overridden)
+        })
     }
 
     /// A board restores the boiler's key `saved` when it starts. Returns that key from its local

@@ -96,7 +96,7 @@ fn board_of_older_version(lamp_keys: &[(&str, &str)]) -> SingleBoard {
 }
 
 #[test]
-fn upgrade_restores_the_last_command_unless_a_wire_gave_it() {
+fn upgrade_restores_the_last_command_unless_the_output_has_a_wire() {
     let set_on = ("set", "on");
     let wire = ("wire/hall/button", "follow");
     // This state says "off" (a level of 0 millionths). It was written before a downgrade, so it is
@@ -105,7 +105,8 @@ fn upgrade_restores_the_last_command_unless_a_wire_gave_it() {
 
     for (keys, expected_call) in [
         (vec![set_on], "lamp on"),
-        (vec![wire, set_on, ("reason", "a client")], "lamp on"),
+        // A start ends a command against a wire.
+        (vec![wire, set_on, ("reason", "a client")], "lamp off"),
         // The wire switched the lamp on, but the button is off now.
         (vec![wire, set_on, ("reason", "wire from hall/button")], "lamp off"),
         // Any `reason` shows that the command was executed.

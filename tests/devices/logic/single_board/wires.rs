@@ -95,14 +95,14 @@ fn command_overrides_a_wire_until_its_input_changes() {
     hall.command("on");
     assert_eq!(hall.take_calls(), "lamp on");
 
-    // A restart is not a change of the input.
-    hall.start();
-    // A start drives every output, here to the restored level of the command.
-    assert_eq!(hall.take_calls(), "lamp on");
-
     hall.set_button(Level::ON);
     hall.set_button(Level::OFF);
     assert_eq!(hall.take_calls(), "lamp off");
+
+    // A restart ends the command too.
+    hall.command("on");
+    hall.start();
+    assert_eq!(hall.take_calls(), "lamp on, lamp off");
 }
 
 #[test]

@@ -55,6 +55,12 @@ impl KeyCache {
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
+    /// The cached row of a key of one of this board's devices.
+    pub(crate) fn row(&self, key: &[u8]) -> Option<&KeyRow> {
+        let (device, part) = DeviceName::from_key(key)?;
+        self.device(&device.name).row(part)
+    }
+
     /// Drops a device's key `set` from the cache, and returns its revision.
     pub(crate) fn forget_command(&mut self, name: &str) -> Revision {
         let revision = self.device(name).revision(KeyPart::Set);
@@ -71,7 +77,7 @@ impl KeyCache {
     }
 
     /// Stores or deletes a key of one of this board's devices.
-    fn apply_device_key(&mut self, name: &str, part: &KeyPart, row: &KeyRow) {
+    pub(crate) fn apply_device_key(&mut self, name: &str, part: &KeyPart, row: &KeyRow) {
         let keys = self.devices.entry(name.to_owned()).or_default();
         keys.apply(part, row);
         if keys.rows.is_empty() {

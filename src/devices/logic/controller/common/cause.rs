@@ -40,7 +40,9 @@ pub(crate) enum Cause {
     RestartLoop,
     Shutdown,
     Reload,
-    /// The output was off before its store was rewound.
+    /// A stop or a start has ended the command that had the output on.
+    Restart,
+    /// The store has gone back in time, so what it holds is no reason to switch the output on.
     Rewind,
 }
 
@@ -65,6 +67,7 @@ impl Cause {
             Cause::RestartLoop => "the restart protection".to_owned(),
             Cause::Shutdown => "shutdown".to_owned(),
             Cause::Reload => "a reload of the config".to_owned(),
+            Cause::Restart => "a restart, which ended its last command".to_owned(),
             Cause::Rewind => "a recovery of the store".to_owned(),
         }
     }
@@ -103,6 +106,7 @@ pub fn is_automatic_cause(name: &str) -> bool {
         Cause::RestartLoop,
         Cause::Shutdown,
         Cause::Reload,
+        Cause::Restart,
         Cause::Rewind,
     ];
     PREFIXES.iter().any(|prefix| name.starts_with(prefix))
@@ -112,6 +116,7 @@ pub fn is_automatic_cause(name: &str) -> bool {
 /// A cause that was read back from the key `reason`, as far as decisions depend on it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum StoredCause {
+    /// The output has stopped or started, with its board or in a reload. No command was involved.
     Startup,
     /// The wire with this `KeyPart::automation_id`.
     Wire(String),
@@ -121,9 +126,11 @@ pub(crate) enum StoredCause {
 impl StoredCause {
     /// Classifies a result of [`Cause::name`].
     pub(crate) fn parse(name: &str) -> StoredCause {
+        let starts =
+            [Cause::Start(None), Cause::Shutdown, Cause::Reload, Cause::Restart, Cause::Rewind];
         match name.strip_prefix(WIRE_PREFIX) {
             Some(input) => StoredCause::Wire(input.to_owned()),
-            None if name == STARTUP_CAUSE => StoredCause::Startup,
+            None if starts.iter().any(|cause| cause.name() == name) => StoredCause::Startup,
             None => StoredCause::Other,
         }
     }

@@ -8,7 +8,7 @@ use super::status::Fault;
 use crate::controller::cluster::{ClusterLink, DeviceKeys};
 use crate::controller::common::{Cause, Deadlines, Delay, Observation, Timing, Urgency};
 use crate::controller::conditions::{Readings, WallClock};
-use crate::controller::output::{Output, Waiter};
+use crate::controller::output::{LoadedRules, Output, Waiter};
 use crate::controller::rules::StoredAutomations;
 use crate::{Action, Control, DeviceName, EffectError, InvalidCommand, KeyPart, Level};
 
@@ -17,20 +17,19 @@ use crate::{Action, Control, DeviceName, EffectError, InvalidCommand, KeyPart, L
 const PROGRAM_QUIET: Duration = Duration::from_secs(1);
 
 impl Device {
-    /// Returns the inputs of the wires that are new or edited.
-    pub(crate) fn load_rules(&mut self, keys: &DeviceKeys, link: &ClusterLink) -> Vec<DeviceName> {
+    pub(crate) fn load_rules(&mut self, keys: &DeviceKeys, link: &ClusterLink) -> LoadedRules {
         let may_dim = self.spec.dimming != Dimming::Unsupported;
         let stored = StoredAutomations::new(keys, self.output.is_some(), may_dim);
 
         // Just after a start, this board's own store may have lacked an automation. So one that
         // seems new may have a saved state.
         let saved = if link.has_synced() { None } else { Some(&self.saved) };
-        let unread = match &mut self.output {
+        let loaded = match &mut self.output {
             Some(output) => {
                 output.set_alert(self.spec.alert);
                 output.load_rules(&stored, keys, saved, link.is_watching())
             }
-            None => Vec::new(),
+            None => LoadedRules::default(),
         };
 
         let ignored = stored.into_ignored();
@@ -38,7 +37,7 @@ impl Device {
             self.status.ignored = ignored;
             self.mark_changed(Urgency::Control);
         }
-        unread
+        loaded
     }
 
     /// Checks that this device can execute a command, and returns what the command means for it.

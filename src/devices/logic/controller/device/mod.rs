@@ -118,12 +118,19 @@ impl Device {
             Role::Input(_) => device.input.schedule_open(now),
             Role::Output(settings) | Role::Program(settings) => {
                 let is_program = matches!(device.spec.role, Role::Program(_));
-                device.output =
-                    Some(Output::new(now, settings.clone(), is_program, has_synced, bugs));
+                let is_virtual = device.spec.is_virtual();
+                device.output = Some(Output::new(
+                    now,
+                    settings.clone(),
+                    is_program,
+                    is_virtual,
+                    has_synced,
+                    bugs,
+                ));
                 if is_program && settings.runs_at_startup {
                     device.outbox.hold_until(now + FIRST_RUN_WAIT);
                 }
-                if device.spec.is_virtual() {
+                if is_virtual {
                     device.status.trust = Trust::Unread;
                 }
             }

@@ -61,7 +61,10 @@ impl Output {
         }
 
         self.is_idle = self.stays_idle();
-        if self.is_idle || (self.is_safely_retired() && !self.is_stopping) {
+        // A reload does not wait for a driver that has never worked, but it still tries "off" once.
+        let may_be_left_on = self.driver.may_be_on() && !self.driver.has_failed(self.wanted());
+        let must_try_off = may_be_left_on && !self.wanted().is_on();
+        if self.is_idle || (self.is_safely_retired() && !self.is_stopping && !must_try_off) {
             return None;
         }
         if self.is_throttled(timer.now()) {

@@ -32,7 +32,8 @@ impl Output {
         }
 
         let base = sources.last_command;
-        let is_base_used = sources.rules.is_none() && sources.manual.is_none();
+        let is_base_used =
+            self.is_cut_short || (sources.rules.is_none() && sources.manual.is_none());
         let rows = [
             safety,
             sources.tripped_limit.map(|cause| self.limit_row(cause)),
@@ -86,6 +87,7 @@ impl Output {
             Cause::Interlock(_) if self.interlock.is_taken() || will_resume => None,
             Cause::Interlock(_) => Some(Blocked::Interlock),
             Cause::LongestOn => Some(Blocked::LongestOn),
+            Cause::Rewind => Some(Blocked::Rewind),
             _ => Some(Blocked::CatchUp),
         }
     }
@@ -129,6 +131,7 @@ impl Output {
 
         let reason = match cause {
             Cause::LongestOn | Cause::Interlock(_) => cause.description(),
+            Cause::Rewind => Blocked::Rewind.to_string(),
             _ => self.no_catch_up_note().to_string(),
         };
         let until = match cause {

@@ -23,6 +23,8 @@ pub(super) struct LimitState {
     applied: Truth,
     /// A client has changed the limit while the board was running.
     is_edited: bool,
+    /// The limit has been known to be true or false since the start.
+    has_had_result: bool,
 }
 
 impl LimitState {
@@ -30,6 +32,13 @@ impl LimitState {
     /// but continues as before if the conditions turn out to hold.
     fn is_loading(&self) -> bool {
         self.is_edited && self.conditions.is_only_unread()
+    }
+
+    /// Tells whether the limit has tripped only because of the start: its inputs are missing, or
+    /// a `for` is counting.
+    fn is_starting(&self) -> bool {
+        let is_false = self.truth() == Truth::False && !self.conditions.is_provisional();
+        !self.has_had_result && !self.is_edited && !is_false
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -101,6 +110,9 @@ impl Output {
     /// Evaluates the limit. While it is tripped, no manual "on" is left to return to later.
     pub(crate) fn enforce_limit(&mut self, inputs: &Readings, timer: &mut Deadlines) {
         self.evaluate_limit(inputs, timer);
+        let is_starting = self.limit.is_starting();
+        let is_true = self.limit.exists() && self.limit.truth() == Truth::True;
+        self.limit.has_had_result |= is_true || !is_starting;
         if !self.is_limit_tripped() || self.is_stopping {
             return;
         }
@@ -111,11 +123,22 @@ impl Output {
         if self.limit.is_loading() && !self.is_momentary() {
             return;
         }
+        if is_starting && self.has_only_initial_level() {
+            return;
+        }
 
         if self.manual.is_timed_on() {
             self.replies.respond_to_pulse_waiters(Outcome::Unknown(self.limit.failure(inputs)));
         }
         self.cancel_manual_on(Cause::Limit);
+    }
+
+    /// Tells whether the setting `initial` accounts for the level that the limit holds back.
+    fn has_only_initial_level(&self) -> bool {
+        let base = self.manual.base();
+        let is_initial =
+            matches!(base.cause, Cause::Start(_)) && base.level <= self.settings.initial;
+        is_initial && base.level.is_on() && self.manual.current().is_none()
     }
 
     /// Returns control to the rules if the limit has cleared since the last call.

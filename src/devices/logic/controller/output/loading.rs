@@ -3,11 +3,22 @@
 //! In the modes `all` and `latest`, the remaining rules may want "on" once a rule is removed or
 //! paused. That edit must not start a pump, so the output continues as after a plain "off".
 
+use solder_base::types::Revision;
+
 use super::Output;
-use crate::DeviceName;
 use crate::controller::cluster::DeviceKeys;
 use crate::controller::rules::StoredAutomations;
 use crate::controller::saved::SavedState;
+use crate::{DeviceName, KeyPart};
+
+/// What loading the automations of an output has changed.
+#[derive(Default)]
+pub(crate) struct LoadedRules {
+    /// The inputs of the wires that are new or edited.
+    pub(crate) unread: Vec<DeviceName>,
+    /// The automations that have stopped, each with the revision of its last running version.
+    pub(crate) withdrawn: Vec<(KeyPart, Revision)>,
+}
 
 impl Output {
     /// Tells whether the level stays if the rule that has set it is removed. That suits only a
@@ -30,22 +41,24 @@ impl Output {
         self.rules.resume_alarms(stored);
     }
 
-    /// Runs the stored automations, and returns the inputs of the wires that are new or edited. A
-    /// new automation continues from `saved`. `is_requested`: a client has just made this change.
+    /// Runs the stored automations. A new automation continues from `saved`. `is_requested`: a
+    /// client has just made this change.
     pub(crate) fn load_rules(
         &mut self,
         stored: &StoredAutomations,
         keys: &DeviceKeys,
         saved: Option<&SavedState>,
         is_requested: bool,
-    ) -> Vec<DeviceName> {
+    ) -> LoadedRules {
         if self.rules.begin_edit(stored, keys, is_requested, self.bugs) {
             self.end_plain_on();
         }
         self.windows.load(stored);
+        let had_rules = self.rules.has_rules();
 
         let definitions = stored.active();
         let mut unread = self.rules.move_renamed(definitions);
+        let withdrawn = self.rules.missing(definitions);
         let left_behind = self.rules.withdraw_missing(definitions, self.level_outlasts_source());
         if let Some(demand) = left_behind
             && self.manual.current().is_none()
@@ -61,6 +74,9 @@ impl Output {
             resumes,
             is_requested,
         ));
-        unread
+        if saved.is_some() && !had_rules && self.rules.has_rules() {
+            self.keep_off_against_found_rules();
+        }
+        LoadedRules { unread, withdrawn }
     }
 }

@@ -8,8 +8,8 @@
 //! | `off for` | after its time |
 //! | `keep` | only with the next command, which also ends all others |
 //!
-//! `off for` and `off keep` are *lasting*: they survive restarts. Limits and safety settings cancel
-//! a manual "on" of any kind. `bugs` enables deliberate faults for tests.
+//! `off for` and `off keep` are *lasting*: no change of the rules ends them. Limits and safety
+//! settings cancel a manual "on" of any kind. `bugs` enables deliberate faults for tests.
 //!
 //! An output without rules *returns* after `off for` to the level that was interrupted, unless a
 //! timer would have ended that level. Whatever cancels a manual "on" cancels the return too.
@@ -26,7 +26,7 @@ use super::Output;
 use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::controller::conditions::WallClock;
 use crate::controller::rules::{OVERRIDE_MAX, RuleSet};
-use crate::controller::saved::OffOverride;
+use crate::controller::saved::{OffOverride, SavedRules};
 use crate::{Action, Failure, Level};
 
 /// Added before rounding down to seconds, so that a restart never shortens `off for`.
@@ -40,8 +40,14 @@ pub(super) struct Override {
     since: Duration,
     /// The Unix time at which `off for` ends, or at which a window ends a plain override.
     until_s: Option<i64>,
-    /// `until_s` is from before a restart, and has not been compared with a trusted clock yet.
+    /// How long a plain override lasts against a value rule, and the Unix time at which that ends.
+    time_max: Duration,
+    expires_s: Option<i64>,
+    /// The Unix times are from before a restart, and have not been compared with a trusted clock
+    /// yet.
     awaits_clock: bool,
+    /// It is a plain "off" from before a restart, and the rules have not known their inputs since.
+    is_restored_off: bool,
     /// The rules have changed to another level above off during `on for`, so they continue at its
     /// end.
     is_joined_by_rules: bool,
@@ -58,7 +64,10 @@ impl Override {
             cause,
             since,
             until_s: None,
+            time_max: OVERRIDE_MAX,
+            expires_s: None,
             awaits_clock: false,
+            is_restored_off: false,
             is_joined_by_rules: false,
             return_level: None,
             is_own_return: false,
@@ -73,7 +82,7 @@ impl Override {
     fn deadline(&self, has_value_rule: bool) -> Option<Duration> {
         match self.action {
             Action::Timed(_, time) => Some(self.since + time),
-            Action::Level(_) if has_value_rule => Some(self.since + OVERRIDE_MAX),
+            Action::Level(_) if has_value_rule => Some(self.since + self.time_max),
             _ => None,
         }
     }
@@ -94,12 +103,20 @@ impl Override {
         self.until_s = clock.unix_s(self.since + *time + ROUND_UP);
     }
 
-    /// Keeps the Unix time of the end of a plain override current. Returns true if that time passed
-    /// while Solder was not running, so that nothing saw the rules change.
+    /// Keeps the Unix times of the end of a plain override current. Returns true if a window ended
+    /// it while Solder was not running, so that nothing saw the rules change.
     fn follow_windows(&mut self, rules: &RuleSet, clock: &WallClock, now: Duration) -> bool {
         if !self.is_plain() || clock.calendar().is_none() {
             return false;
         }
+
+        if self.awaits_clock
+            && let Some(end) = self.expires_s.and_then(|expires_s| clock.controller_time(expires_s))
+        {
+            self.time_max = end.min(self.time_max);
+        }
+        let end = self.deadline(rules.has_value_rule());
+        self.expires_s = end.and_then(|end| clock.unix_s(end + ROUND_UP));
 
         let planned = std::mem::replace(&mut self.until_s, rules.next_window_change_s());
         std::mem::take(&mut self.awaits_clock) && planned.is_some() && planned <= clock.unix_s(now)
@@ -189,15 +206,46 @@ impl Manual {
     }
 
     /// Like `hold_base`, for an override from before the restart.
-    pub(super) fn restore_plain(&mut self, until_s: Option<i64>) {
-        let plain =
-            Override::new(Duration::ZERO, Action::Level(self.base.level), self.base.cause.clone());
-        let awaits_clock = until_s.is_some();
-        self.current.get_or_insert(Override { until_s, awaits_clock, ..plain });
+    pub(super) fn restore_plain(&mut self, saved: &SavedRules) {
+        let Demand { level, cause } = self.base.clone();
+        self.current.get_or_insert(Override {
+            until_s: saved.overridden_until,
+            expires_s: saved.override_expires_s,
+            awaits_clock: saved.overridden_until.or(saved.override_expires_s).is_some(),
+            is_restored_off: !level.is_on(),
+            ..Override::new(Duration::ZERO, Action::Level(level), cause)
+        });
+    }
+
+    pub(super) fn is_restored_off(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| current.is_restored_off)
+    }
+
+    /// From now on, a plain "off" from before the restart is like any other.
+    pub(super) fn confirm_restored_off(&mut self) {
+        if let Some(current) = &mut self.current {
+            current.is_restored_off = false;
+        }
+    }
+
+    fn plain(&self) -> Option<&Override> {
+        self.current.as_ref().filter(|current| current.is_plain())
+    }
+
+    pub(super) fn is_plain_off(&self) -> bool {
+        self.plain().is_some_and(|plain| !plain.action.level().is_on())
+    }
+
+    pub(super) fn is_override_on(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| current.action.level().is_on())
     }
 
     pub(super) fn plain_until_s(&self) -> Option<i64> {
-        self.current.as_ref().filter(|current| current.is_plain())?.until_s
+        self.plain()?.until_s
+    }
+
+    pub(super) fn plain_expires_s(&self) -> Option<i64> {
+        self.plain()?.expires_s
     }
 
     /// The lasting override, with the time that it has left at `now`.
@@ -283,12 +331,15 @@ impl Output {
     pub(super) fn adopt_command(&mut self, now: Duration, action: Action, cause: Cause) {
         self.decisions += 1;
         self.manual.is_commanded = true;
+        self.is_cut_short = false;
+        self.is_from_backup = false;
         if action != Action::Auto {
             self.rules.stop_lingering();
         }
         self.rules.schedule_takeover(now);
         if action == Action::Auto || action.level().is_on() {
             self.safety.unblock();
+            self.release_hold();
         }
 
         self.announce_command(now, action, &cause);
@@ -425,7 +476,8 @@ impl Output {
         let has_rules = self.rules.has_rules() && !self.is_momentary();
         let rules_level = self.rules.level();
         self.manual.current.take_if(|current| {
-            current.is_plain() && (!has_rules || rules_level == Some(current.action.level()))
+            let is_redundant = !has_rules || rules_level == Some(current.action.level());
+            current.is_plain() && is_redundant && !current.is_restored_off
         });
     }
 

@@ -16,6 +16,7 @@ mod drive;
 mod explain;
 mod group_override;
 mod interlock;
+mod kept_off;
 mod limit;
 mod loading;
 mod manual;
@@ -25,6 +26,7 @@ mod resume;
 mod retired;
 mod rule_changes;
 mod safety;
+mod start;
 mod start_level;
 mod trust;
 mod wire_requests;
@@ -39,7 +41,10 @@ use self::decision::{Decision, Sources, decide};
 pub(super) use self::explain::Pending;
 use self::interlock::InterlockState;
 pub(super) use self::interlock::Interlocks;
+pub(super) use self::kept_off::Hold;
+use self::kept_off::KeptOff;
 use self::limit::LimitState;
+pub(super) use self::loading::LoadedRules;
 use self::manual::Manual;
 use self::missed::WindowWatch;
 pub use self::missed::{MissReason, MissedRule};
@@ -47,6 +52,7 @@ use self::restart_loop::RestartState;
 pub use self::restart_loop::{FIRST_HOLD, RestartCounts, Restarts};
 use self::retired::RetiredOutput;
 use self::safety::Safety;
+pub(super) use self::start::Provenance;
 pub use self::start_level::{OutputMemory, StartLevel, start_level};
 use crate::controller::cluster::ClusterLink;
 use crate::controller::common::{Cause, Deadlines};
@@ -69,8 +75,12 @@ pub(crate) struct Output {
     retired: Option<RetiredOutput>,
     /// The process is about to exit.
     is_stopping: bool,
-    /// After a rewind, only a rule that is seen to change may switch the output on.
-    is_held: bool,
+    kept_off: KeptOff,
+    /// A command had the output on, a stop or a start has ended that, and it has been off since.
+    is_cut_short: bool,
+    /// See `SavedState::from_backup`.
+    is_from_backup: bool,
+    is_virtual: bool,
     attempt: Option<Attempt>,
     replies: Replies,
     driver: DriverState,
@@ -89,6 +99,7 @@ impl Output {
         now: Duration,
         settings: OutputRules,
         is_program: bool,
+        is_virtual: bool,
         has_synced: bool,
         bugs: Bugs,
     ) -> Self {
@@ -105,7 +116,10 @@ impl Output {
             interlock: InterlockState::default(),
             retired: None,
             is_stopping: false,
-            is_held: false,
+            kept_off: KeptOff::default(),
+            is_cut_short: false,
+            is_from_backup: false,
+            is_virtual,
             attempt: None,
             replies: Replies::default(),
             driver: DriverState::new(is_program),
@@ -145,7 +159,7 @@ impl Output {
             || self.windows.has_window()
             || self.rules.has_value_rule()
             || self.settings.rest.is_some()
-            || self.manual.plain_until_s().is_some()
+            || self.manual.plain_until_s().or(self.manual.plain_expires_s()).is_some()
             || self.manual.current().is_some_and(|current| is_timer(current.action()))
             || self.attempted_action().is_some_and(is_timer)
     }
@@ -191,7 +205,7 @@ impl Output {
             retired: self.retired.map(|retired| retired.level),
             failsafe: self.is_in_failsafe().then(|| self.settings.safe_level()),
             manual: self.manual.current().map(|it| (it.action().level(), it.cause())),
-            block: self.safety.block(),
+            block: self.safety.block().or(self.hold_cause()),
             rules: self.rules.wanted().filter(|_| !self.is_momentary()),
             last_command: self.manual.base(),
         }
@@ -254,6 +268,7 @@ impl Output {
         self.resume_after_limit(timer.now());
         self.settle_rules(timer);
         self.manual.forget_switch_unless(self.wanted());
+        self.review_start_notes();
         self.windows.poll(inputs, link.has_synced(), timer);
 
         // `auto` waits for the wanted level, which may just have changed.

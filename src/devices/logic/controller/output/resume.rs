@@ -9,7 +9,9 @@ use std::time::Duration;
 use solder_base::types::Bug;
 
 use super::Output;
+use super::kept_off::Hold;
 use super::manual::is_timed_on;
+use super::start::{Provenance, Start, StartFacts, decide_start};
 use super::start_level::{OutputMemory, start_level};
 use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::controller::conditions::WallClock;
@@ -24,8 +26,10 @@ impl Output {
         let is_by_rule = intent.priority == Priority::Rules
             && (self.rules.is_lingering()
                 || self.rules.supporters().any(RunningAutomation::needs_process));
+        let is_against_rules =
+            self.manual.is_override_on() && self.rules.has_rules() && !self.is_virtual;
 
-        (intent.level.is_on() && (is_by_rule || self.rules.has_value_rule()))
+        (intent.level.is_on() && (is_by_rule || is_against_rules || self.rules.has_value_rule()))
             || self.manual.is_timed_on()
             || self.attempted_action().is_some_and(is_timed_on)
     }
@@ -59,17 +63,31 @@ impl Output {
         let off = self.saved_off(now);
 
         let override_level = self.manual.current().map(|current| current.action().level());
-        let rules = self.rules.level().map(|result| SavedRules {
+        // A plain "off" is saved even if the rules have no result yet.
+        let result = self.rules.level().or(self.manual.is_plain_off().then_some(Level::OFF));
+        let rules = result.map(|result| SavedRules {
             millionths: if timed { 0 } else { result.as_millionths() },
             source: self.rules.source().filter(|_| !timed).map(KeyPart::automation_id),
             outlasts_source: self.level_outlasts_source(),
             overridden: off.is_none() && override_level == Some(level),
             overridden_until: self.manual.plain_until_s(),
+            override_expires_s: self.manual.plain_expires_s(),
         });
 
-        let millionths = level.as_millionths();
-        let mut saved =
-            SavedState { millionths, timed, limited, off, rules, ..SavedState::default() };
+        let base = self.manual.base().level;
+        let is_only_limited = limited && !timed && !self.rules.has_rules() && !self.is_retired();
+        let mut saved = SavedState {
+            millionths: level.as_millionths(),
+            timed,
+            limited,
+            limited_millionths: (is_only_limited && base.is_on()).then(|| base.as_millionths()),
+            cut_short: self.is_cut_short || (self.is_on_by_command() && !level.is_on()),
+            held: self.kept_off.hold == Hold::Lasting,
+            from_backup: self.is_from_backup,
+            off,
+            rules,
+            ..SavedState::default()
+        };
         saved.next_window_s = self.windows.next_opening_s().filter(|_| !level.is_on());
         self.rules.save(&mut saved);
         saved
@@ -87,37 +105,118 @@ impl Output {
         }
     }
 
+    /// Tells whether a command wants the output on. A pulse does not count.
+    pub(super) fn is_on_by_command(&self) -> bool {
+        let is_base_on = self.manual.base().level.is_on() && !self.rules.has_rules();
+        (self.manual.is_override_on() || is_base_on) && !self.is_momentary()
+    }
+
+    pub(crate) fn is_cut_short(&self) -> bool {
+        self.is_cut_short
+    }
+
+    pub(crate) fn is_from_backup(&self) -> bool {
+        self.is_from_backup
+    }
+
+    /// Drops what the start had to report once the output has another level.
+    pub(super) fn review_start_notes(&mut self) {
+        let is_on = self.intent().level.is_on();
+        self.is_cut_short &= !is_on;
+        self.is_from_backup &= self.is_on_by_command();
+    }
+
+    fn start_facts(&self, saved: &SavedState, provenance: Provenance) -> StartFacts {
+        StartFacts {
+            level: saved.limited_millionths.map_or(saved.level(), Level::from_millionths),
+            provenance,
+            is_kept_off: self.manual.lasting_off().is_some(),
+            is_overridden: saved.is_overridden(),
+            has_limit: self.limit.exists() || saved.limited,
+            has_rules: self.rules.has_rules(),
+            is_on_by_wire: self.rules.iter().any(|(part, rule)| {
+                rule.plain_follow_wire().is_some()
+                    && saved.rule_level(&part.automation_id()).is_some_and(Level::is_on)
+            }),
+            is_virtual: self.is_virtual,
+        }
+    }
+
+    /// The level at which the output starts from this state.
+    pub(crate) fn level_at_start(&self, saved: &SavedState, provenance: Provenance) -> Level {
+        decide_start(&self.settings, &self.start_facts(saved, provenance)).level()
+    }
+
     /// Continues from the state before a restart. `by` names what had switched the output. The
     /// limit, `off for` and `off keep` must have been restored already (see `guard_file`).
-    pub(crate) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
-        let resumes = self.settings.resumes_level();
-        self.rules.restore(saved, resumes, self.bugs);
+    pub(crate) fn restore(
+        &mut self,
+        saved: &SavedState,
+        provenance: Provenance,
+        by: Option<String>,
+    ) {
+        let facts = self.start_facts(saved, provenance);
+        let start = decide_start(&self.settings, &facts);
 
         // The output may have been running until a moment ago, unless it is new.
-        if saved.version > 0 {
+        let is_new = saved.version == 0;
+        if !is_new {
             self.start_rest();
         }
         if saved.timed || saved.limited || saved.level().is_on() {
             self.driver.assume_left_on();
         }
+        if saved.held {
+            self.set_hold(Hold::Lasting);
+        }
 
+        let was_on = saved.cut_short || (facts.level.is_on() && !facts.is_on_by_wire && !is_new);
+        let is_inherited = provenance != Provenance::Own;
+        let exceeds_initial =
+            matches!(start, Start::Resumed(level) if level > self.settings.initial);
+        self.is_cut_short = was_on && (!start.level().is_on() || facts.has_limit);
+        self.is_from_backup =
+            self.is_virtual && exceeds_initial && (is_inherited || saved.from_backup);
+
+        // A plain "off" lasts until the rules change, so they must remember what they wanted.
+        let resumes = self.settings.resumes_level() || start == Start::Overridden;
+        let cause = match start {
+            _ if start.level().is_on() || !was_on => {
+                Cause::Start(by.filter(|_| resumes && !saved.timed))
+            }
+            _ if is_inherited || by == Some(Cause::Rewind.name()) => Cause::Rewind,
+            _ => Cause::Restart,
+        };
         if self.manual.lasting_off().is_none() {
             self.manual.end_override();
         }
-        self.manual.fall_back_to_level(start_level(&self.settings, &self.memory(saved)).resumed);
-        if resumes {
-            let cause = Cause::Start(by.filter(|_| !saved.timed));
-            self.manual.fall_back_to(Demand { level: self.manual.base().level, cause });
-        }
+        self.manual.fall_back_to(Demand { level: start.level(), cause });
+
+        self.restore_rules(saved, start, resumes);
+    }
+
+    /// Restores what the rules wanted, and a plain override.
+    fn restore_rules(&mut self, saved: &SavedState, start: Start, resumes: bool) {
+        // An "on" that the start has ended is no memory for a rule to continue from.
+        let timed = saved.timed || (saved.level().is_on() && !start.level().is_on());
+        let mut saved = SavedState { timed, ..saved.clone() };
+        saved.millionths = start.level().as_millionths();
+        self.rules.restore(&saved, resumes, self.bugs);
 
         if resumes && let Some(rules) = &saved.rules {
-            self.restore_result(rules, saved.level());
+            self.restore_result(rules);
+
+            let is_switch_on = matches!(start, Start::Resumed(level) if level.is_on());
+            let keeps_on = is_switch_on && rules.overridden && !self.rules.ends_restored_on();
+            if start == Start::Overridden || keeps_on {
+                self.manual.restore_plain(rules);
+            }
         }
         self.rules.merge_restored(self.manual.base().level);
     }
 
-    /// Restores what the rules wanted together, and a plain override at `saved_level`.
-    fn restore_result(&mut self, saved: &SavedRules, saved_level: Level) {
+    /// Restores what the rules wanted together.
+    fn restore_result(&mut self, saved: &SavedRules) {
         let is_restored = self.rules.restore_result(saved);
         let source = saved.source.as_deref().map(KeyPart::from_automation_id);
         let ends_with_source =
@@ -125,11 +224,6 @@ impl Output {
         if !is_restored && ends_with_source && !saved.overridden {
             // The rule was withdrawn in the meantime.
             self.manual.fall_back_to_level(Level::OFF);
-        }
-
-        let has_ended = self.rules.ends_restored_override();
-        if saved.overridden && !has_ended && self.manual.base().level == saved_level {
-            self.manual.restore_plain(saved.overridden_until);
         }
     }
 
@@ -190,8 +284,9 @@ impl Output {
 
     /// The output returns after `off for` only to a level that a restart would have restored.
     fn across_restart(&self, off: OffOverride) -> OffOverride {
-        let memory = OutputMemory { level: off.return_level(), ..OutputMemory::default() };
-        let restored = start_level(&self.settings, &memory).resumed;
+        let facts =
+            StartFacts { level: off.return_level().unwrap_or_default(), ..StartFacts::default() };
+        let restored = decide_start(&self.settings, &facts).level();
         if off.return_level() == Some(restored) && !self.limit.exists() {
             off
         } else {

@@ -94,6 +94,7 @@ impl Output {
         self.driver = new.driver;
         self.driver.join_running_board(off_since);
         self.is_idle = false;
+        self.is_virtual = new.is_virtual;
         self.settings = new.settings;
 
         if self.safety.is_resting() {
@@ -136,7 +137,7 @@ impl Output {
 
     /// The level that the output has after its retirement, unless a rule wants a level.
     fn level_after(&self, retired: RetiredOutput) -> Level {
-        if self.is_guarded() || self.settings.longest_on.is_some() {
+        if self.is_guarded() || self.settings.waits_for_a_reason() {
             Level::OFF
         } else if self.settings.resumes_level() {
             // It stays on only if that is safe by both definitions.

@@ -29,6 +29,7 @@ impl Output {
     pub(super) fn poll_rules(&mut self, inputs: &Readings, timer: &mut Deadlines) {
         let changes = self.rules.poll(inputs, &self.driver, timer);
         self.apply_changes(timer.now(), changes, inputs.clock());
+        self.review_kept_off();
         self.drop_redundant_override();
     }
 
@@ -43,12 +44,15 @@ impl Output {
         mut changes: Vec<RuleChange>,
         clock: &WallClock,
     ) {
-        let was_on = self.is_meant_to_be_on();
         let previous = self.rules.level();
-        let Edits { is_edited, is_withdrawn } = self.rules.take_edits();
+        let was_on = self.is_meant_to_be_on() || (previous.is_none() && self.starts_on());
+        let edits = self.rules.take_edits();
+        let Edits { is_edited, is_withdrawn } = edits;
         let running = if self.settings.min_on.is_zero() { None } else { self.running_demand() };
         let withdrawal = self.rules.withdrawal();
         self.merge_changes(now, &mut changes);
+
+        self.review_changes(&changes, edits);
 
         let has_new_level = self.rules.level() != previous;
         if changes.is_empty() && !has_new_level {
@@ -66,16 +70,7 @@ impl Output {
         let is_withdrawn = is_withdrawn && !self.bugs.has(Bug::WithdrawalSwitchesOn);
         if is_withdrawn && changes.is_empty() && !was_on && self.rules.wants_on() {
             // Removing or pausing a rule never switches an output on.
-            self.stay_off(now, Cause::AutomationEnded);
-            return;
-        }
-
-        let has_just_changed = changes.iter().any(|change| {
-            change.level.is_on() && matches!(change.origin, Origin::Live | Origin::Timely)
-        });
-        self.is_held &= !was_on && !has_just_changed;
-        if self.is_held() && self.rules.wants_on() {
-            self.stay_off(now, Cause::Rewind);
+            self.stay_off(now);
             return;
         }
 
@@ -95,8 +90,10 @@ impl Output {
 
         let is_request = is_edited && has_new_level && changes.is_empty();
         let may_act = self.update_block(now, &changes, is_request, was_on);
+        // The rules may only have found their inputs again. See `kept_off`.
+        let is_recovery = self.manual.is_restored_off() && !previous.is_some_and(Level::is_on);
         match self.rules.result().cloned() {
-            Some(result) if is_event && may_act => self.yield_to_rules(&result),
+            Some(result) if is_event && may_act && !is_recovery => self.yield_to_rules(&result),
             Some(_) => {}
             None => self.release(previous, withdrawal.unwrap_or(Cause::AutomationEnded)),
         }
@@ -113,19 +110,11 @@ impl Output {
         self.rules.result().filter(|_| is_running).cloned()
     }
 
-    pub(crate) fn is_held(&self) -> bool {
-        self.is_held && !self.is_commanded()
-    }
-
-    pub(crate) fn set_held(&mut self, is_held: bool) {
-        self.is_held = is_held;
-    }
-
     /// Lets the output continue as after a plain "off", although its rules want it on.
-    fn stay_off(&mut self, now: Duration, cause: Cause) {
+    fn stay_off(&mut self, now: Duration) {
         self.decisions += 1;
         if self.safety.block().is_none() && self.manual.current().is_none() {
-            self.manual.fall_back_to(Demand::off(cause));
+            self.manual.fall_back_to(Demand::off(Cause::AutomationEnded));
             self.manual.hold_base(now);
         }
     }
@@ -156,6 +145,17 @@ impl Output {
             ..self.sources()
         };
         decide(&sources).level.is_on()
+    }
+
+    /// Tells whether the setting `initial` asks for "on", and nothing has happened since the start.
+    /// Following the first result of the rules is then not catching up.
+    fn starts_on(&self) -> bool {
+        let settings = &self.settings;
+        let applies = !settings.is_restored && !settings.waits_for_a_reason();
+        applies
+            && settings.initial.is_on()
+            && self.is_untouched()
+            && self.manual.current().is_none()
     }
 
     /// Starts or ends the block. Returns false if the output must ignore the changes, because it

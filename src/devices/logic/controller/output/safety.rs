@@ -250,6 +250,7 @@ impl Output {
 
     /// The board has reached the cluster, so the failsafe that it started with ends.
     pub(crate) fn end_startup(&mut self) {
+        self.review_kept_off_after_sync();
         if self.safety.failsafe == FailsafeState::Starting {
             self.safety.failsafe = FailsafeState::Inactive;
         }
@@ -265,6 +266,7 @@ impl Output {
 
         let must_go_off = !self.settings.resumes_level() && self.settings.needs_supervision();
         if self.has_deadline() || must_go_off {
+            self.is_cut_short |= self.is_on_by_command();
             // The next start decides whether the output returns after `off for`.
             if !self.will_return() {
                 self.cancel_manual_on(Cause::Shutdown);

@@ -1,5 +1,5 @@
-//! Decides the level of an output after the process that controlled it has ended. Both a starting
-//! server and `solder fail-safe` collect an [`OutputMemory`], and act on its [`StartLevel`].
+//! Decides the level of an output while no server controls it, and what the next server may assume
+//! about its hardware. Both that server and `solder fail-safe` collect an [`OutputMemory`].
 
 use crate::{Level, OutputRules};
 
@@ -27,8 +27,6 @@ pub struct StartLevel {
     pub safe: Level,
     /// Without a server, the output must be driven to `safe`. Otherwise it keeps its level.
     pub is_unsafe: bool,
-    /// The level from which a server continues. Its failsafe, limit and rules apply on top.
-    pub resumed: Level,
     /// With `run-at-startup = false`, the level that the hardware is assumed to have still.
     pub assumed: Option<Level>,
 }
@@ -36,14 +34,6 @@ pub struct StartLevel {
 pub fn start_level(settings: &OutputRules, memory: &OutputMemory) -> StartLevel {
     let is_guarded = memory.has_limit || memory.is_kept_off;
     let safe = if is_guarded { Level::OFF } else { settings.safe_level() };
-
-    let resumed = if !settings.resumes_level() && !memory.is_kept_off {
-        settings.initial
-    } else if is_guarded {
-        Level::OFF
-    } else {
-        memory.level.unwrap_or(settings.initial)
-    };
 
     // An output with a limit is always saved as "off". But a momentary output does rest at "off",
     // and an extra run of its program could trigger it.
@@ -63,5 +53,5 @@ pub fn start_level(settings: &OutputRules, memory: &OutputMemory) -> StartLevel 
         || may_be_timed
         || is_off_unconfirmed;
 
-    StartLevel { safe, is_unsafe: needs_server && assumed != Some(safe), resumed, assumed }
+    StartLevel { safe, is_unsafe: needs_server && assumed != Some(safe), assumed }
 }

@@ -12,8 +12,9 @@ impl Output {
 
     pub(crate) fn trust_in_level(&self) -> Trust {
         let follows_rules = self.rules.has_rules() && !self.is_overridden() && !self.is_momentary();
+        let of_command = if self.is_from_backup { Trust::Stale } else { Trust::Current };
         if !follows_rules && !self.limit.exists() {
-            return Trust::Current;
+            return of_command;
         }
 
         let is_suspended = self.is_stopping || self.is_retired() || self.is_in_failsafe();
@@ -28,7 +29,7 @@ impl Output {
         let request = if follows_rules {
             (self.rules.trust(), !self.rules.wants_on())
         } else {
-            (Trust::Current, self.manual.lasting_off().is_some())
+            (of_command, self.manual.lasting_off().is_some())
         };
         Trust::of_terms([limit, request])
     }

@@ -178,7 +178,7 @@ impl ReportPublisher {
         for DueReport { name, .. } in reports {
             ops.push(devices[name].report_op(timer.now(), board.keys.device(name), context));
         }
-        ops.extend(guards.carried_limit_ops(board.keys, timer));
+        ops.extend(guards.write_back_ops(board.keys, timer));
         if let Some(op) = self.list_op(devices, board, timer) {
             ops.push(op);
         }

@@ -34,10 +34,11 @@ pub(super) struct StaleKeys {
 
 impl StaleKeys {
     fn queue(&mut self, keys: &DeviceKeys, parts: &[KeyPart]) {
-        for part in parts {
-            if let Some(row) = keys.rows().get(part) {
-                self.queued.insert(row.key.clone());
-            }
+        // The cache can lack a key that exists, such as a forgotten command.
+        if let Some(row) = keys.rows().values().next()
+            && let Some((device, _)) = DeviceName::from_key(&row.key)
+        {
+            self.queued.extend(parts.iter().map(|part| device.key(part)));
         }
     }
 }

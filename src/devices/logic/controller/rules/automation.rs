@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use solder_base::types::Revision;
+
 use super::alarm::Alarm;
 use super::legacy::{WireRequest, WireRunner, translate};
 use super::rule_runner::{Progress, RuleRunner};
@@ -35,6 +37,8 @@ enum Runner {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RunningAutomation {
+    /// The mod revision of its key.
+    pub(super) revision: Revision,
     form: Form,
     conditions: ConditionList,
     runner: Runner,
@@ -61,6 +65,7 @@ impl RunningAutomation {
             Runner::Rule(RuleRunner::new(settings, is_requested))
         };
         RunningAutomation {
+            revision: Revision::default(),
             form: definition.form.clone(),
             conditions,
             runner,
@@ -146,9 +151,11 @@ impl RunningAutomation {
     }
 
     /// Tells whether its "on" must end when Solder stops. Only a plain wire from an input is like
-    /// a wall switch, whose lamp should stay on.
+    /// a wall switch, whose lamp should stay on, unless it goes off without its input.
     pub(crate) fn needs_process(&self) -> bool {
-        self.plain_follow_wire().is_none_or(|runner| runner.follows_output())
+        self.plain_follow_wire().is_none_or(|runner| {
+            runner.follows_output() || runner.if_unknown() == Some(IfUnknown::Off)
+        })
     }
 
     pub(crate) fn level(&self) -> Option<Level> {

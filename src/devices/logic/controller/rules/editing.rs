@@ -83,6 +83,12 @@ impl RuleSet {
         renamed
     }
 
+    /// The automations that `withdraw_missing` will stop, each with the revision of its key.
+    pub(crate) fn missing(&self, definitions: &Definitions) -> Vec<(KeyPart, Revision)> {
+        let missing = self.members.iter().filter(|(part, _)| !definitions.contains_key(part));
+        missing.map(|(part, member)| (part.clone(), member.revision)).collect()
+    }
+
     /// Stops the automations that were removed or paused. The next poll updates the rules' result.
     /// With `keeps_level`, this returns the level that the last rule leaves behind.
     pub(crate) fn withdraw_missing(
@@ -117,10 +123,12 @@ impl RuleSet {
                     member.edit(part, definition, is_requested);
                     unread.extend(wire_input.cloned());
                 }
+                member.revision = keys.revision(part.clone());
                 continue;
             }
 
             let mut member = Box::new(RunningAutomation::new(part, definition, is_requested));
+            member.revision = keys.revision(part.clone());
             if self.are_alarms {
                 let alarm = if saved.is_some() { Alarm::UNREAD } else { Alarm::Clear };
                 *member.alarm_mut() = Some(alarm);

@@ -118,8 +118,7 @@ impl RuleRunner {
 
     /// Continues from the state before a restart. `resumes`: the output resumes its level.
     ///
-    /// A value rule's first level is always a change, because the board cannot tell how old an
-    /// override is.
+    /// A value rule's first level is a change, unless that would end a plain "off".
     pub(super) fn restore(
         &mut self,
         id: &str,
@@ -134,7 +133,8 @@ impl RuleRunner {
         if self.settings.saves_hysteresis_as_level {
             conditions.set_first_hysteresis(level == Some(Level::ON));
         }
-        if resumes && !self.is_value_rule(conditions) {
+        let is_plain_off = saved.is_overridden() && !saved.level().is_on() && !saved.timed;
+        if resumes && (is_plain_off || !self.is_value_rule(conditions)) {
             self.last_level = level.map(|level| if saved.timed { Level::OFF } else { level });
             self.next_change_s = saved.until.filter(|_| self.settings.follows_windows);
         }

@@ -54,6 +54,10 @@ pub struct Guard {
     pub is_limit_carried: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub off: Option<OffOverride>,
+    /// The rules that were paused or removed, by `KeyPart::automation_id`, each with the revision
+    /// of its last running version.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub withdrawn: BTreeMap<String, i64>,
     /// The output's `SavedState::version` when `off` was set or cleared.
     pub version: u64,
     /// The `Stamp` of the store. Revisions and versions from another store are meaningless.

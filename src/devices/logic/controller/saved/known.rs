@@ -10,7 +10,8 @@ use super::SavedState;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct KnownOutputs {
-    /// The outputs whose saved level is off, the virtual switches and the set points, by name.
+    /// The outputs and set points, by name. An output with safety settings is missing while its
+    /// saved level is on.
     pub states: BTreeMap<String, KnownState>,
     /// The last revision in which the store has changed an output's state, rules or limit.
     pub revision: i64,
@@ -20,6 +21,6 @@ pub struct KnownOutputs {
 #[serde(default)]
 pub struct KnownState {
     pub state: SavedState,
-    /// The checksum of the output's rules.
+    /// The checksum of the output's rules, without those that are paused.
     pub rules_crc: u32,
 }

@@ -59,6 +59,19 @@ pub struct SavedState {
     /// The output has a limit, so it must be off while Solder does not run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub limited: bool,
+    /// With `limited`, the level above off that the output has while its limit is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limited_millionths: Option<u32>,
+    /// The saved "off" hides a command for "on", or a start has ended such a command.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cut_short: bool,
+    /// The output is held after a rewind. See `output::kept_off`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
+    /// A virtual switch is on only because a backup says so. Until it gets a command, it switches
+    /// nothing on and satisfies no limit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub from_backup: bool,
     /// The Unix time at which the window of a momentary output's last pulse ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pulsed_until: Option<i64>,
@@ -98,6 +111,9 @@ pub struct SavedRules {
     /// The Unix time at which a window of a named rule will end that override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overridden_until: Option<i64>,
+    /// The Unix time at which a value rule will end that override.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub override_expires_s: Option<i64>,
 }
 
 /// By device name.
@@ -106,6 +122,11 @@ pub type SavedOutputs = BTreeMap<String, SavedState>;
 impl SavedState {
     pub fn level(&self) -> Level {
         Level::from_millionths(self.millionths)
+    }
+
+    /// Tells whether its level comes from a plain command against the rules.
+    pub(crate) fn is_overridden(&self) -> bool {
+        self.rules.as_ref().is_some_and(|rules| rules.overridden)
     }
 
     /// What the rule with this `KeyPart::automation_id` wanted last.
@@ -119,6 +140,19 @@ impl SavedState {
         if level.is_on() && level != Level::ON {
             self.dimmed.insert(id.to_owned(), level.as_millionths());
         }
+    }
+
+    /// Forgets what the rules wanted, and their hysteresis. A plain "off" against them stays.
+    pub(crate) fn forget_rules(&mut self) {
+        let is_plain_off = self.is_overridden() && !self.level().is_on();
+        if !is_plain_off {
+            self.rules = None;
+            self.wires = Shared::default();
+            self.dimmed.clear();
+            self.until = None;
+        }
+        self.conditions = Shared::default();
+        self.raised.clear();
     }
 
     /// Keeps the state of rules that this board's own store lacks, until the cluster has been read.

@@ -87,8 +87,8 @@ impl PendingReply {
             return None;
         }
 
-        let is_set_point = devices.get(&self.name).is_some_and(Device::is_set_point);
-        if !is_set_point && !devices.resumes_level(&self.name) {
+        let is_restored = |device: &Device| device.is_set_point() || device.resumes_command();
+        if !devices.get(&self.name).is_some_and(is_restored) {
             return Some(Durability::Local);
         }
         let is_in_file = state_files.require_durable(&self.name, self.version);

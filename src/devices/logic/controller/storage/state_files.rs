@@ -238,12 +238,11 @@ impl StateFiles {
         }
     }
 
-    /// The file has the unreplicated state of counters and of outputs that resume their level, and
-    /// all set points.
+    /// The file has the unreplicated state of counters and of outputs that resume their command,
+    /// and all set points.
     fn belongs_in_durable_file(&self, device: &Device, board: BoardView) -> bool {
         let name = &device.name().name;
-        let resumes_level = device.output().is_some_and(|it| it.settings().resumes_level());
-        let is_restored = resumes_level || device.is_counter();
+        let is_restored = device.resumes_command() || device.is_counter();
         let is_unreplicated = device.saved().version > board.keys.device(name).saved_version();
         // Until the cluster has been read, an entry of the file must stay in it.
         let must_stay = !board.link.has_synced() && self.durable.contains_key(name);

@@ -70,9 +70,9 @@ pub(crate) struct Model {
     has_had_leftover_level: bool,
     /// A withdrawal may have kept the output off, so a restart may restore that "off".
     has_had_withdrawal: bool,
-    /// An outdated store has restored a plain "off" that had ended. If a rule acts before the
-    /// first snapshot, that "off" lasts until the rules want "off" too.
-    pub(crate) may_have_outdated_off: bool,
+    /// The start may have restored a plain "off", even one whose end the board has lost. It lasts
+    /// until the rules want "off" too, and not merely because of the start.
+    pub(crate) may_have_restored_off: bool,
     /// The longest `min-off` of the output and its thresholds.
     min_off: Duration,
 }
@@ -93,7 +93,7 @@ impl Model {
             failsafe_postponed_at: Duration::ZERO,
             has_had_leftover_level: false,
             has_had_withdrawal: false,
-            may_have_outdated_off: false,
+            may_have_restored_off: false,
             min_off: Duration::ZERO,
         }
     }
@@ -128,8 +128,8 @@ impl Model {
     /// Brings the model up to date with the view.
     pub(crate) fn update(&mut self, view: &View) {
         let have_rules_changed = self.update_rules(view);
-        if view.has_snapshot && self.rules.level == No {
-            self.may_have_outdated_off = false;
+        if view.has_snapshot && self.rules.are_certainly_off() {
+            self.may_have_restored_off = false;
         }
 
         let limit_cancels_on = self.update_limit(view);

@@ -119,7 +119,7 @@ impl Model {
         let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
         // A board learns that its local store was out of date from its first snapshot of the store.
         let is_stale = if view.has_restored_outdated_on && !view.has_snapshot { Maybe } else { No };
-        let is_stale_off = if self.may_have_outdated_off { Maybe } else { No };
+        let is_stale_off = if self.may_have_restored_off { Maybe } else { No };
         let may_distrust = if self.rules.may_rely_on_untrusted_input() { Maybe } else { No };
         let has_rules = self.rules_level().is_some();
         let rules_row = match self.rules.mode {

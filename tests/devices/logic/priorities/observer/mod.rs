@@ -189,10 +189,12 @@ impl Observer {
         let edit_count =
             rows.iter().filter(|row| self.written_settings.contains_key(&row.key)).count();
         let batch = if edit_count == 0 { Batch::OnlyReports } else { Batch::AlsoSettings };
+        // A report in the same batch may switch the boiler on just before a withdrawal.
+        let report_count = rows.iter().filter(|row| self.reading_for(row).is_some()).count();
         let buttons = self.button_report_keys();
         for row in rows {
             if self.store_if_setting(row) {
-                self.apply_settings(edit_count);
+                self.apply_settings(edit_count + report_count);
             }
         }
 

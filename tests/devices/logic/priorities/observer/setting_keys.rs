@@ -50,7 +50,7 @@ impl Observer {
     }
 
     /// Copies the current settings to the view, and tells the model what has changed. `edit_count`
-    /// is the number of edits that the board receives together.
+    /// is the number of edits and reports that the board receives together.
     pub(super) fn apply_settings(&mut self, edit_count: usize) {
         let old_limit = self.view.limit().cloned();
         let old_mode = self.view.combine_mode();

@@ -50,6 +50,12 @@ impl Rules {
         }
     }
 
+    /// Returns whether the rules want "off" although they know their inputs, and no `for` is
+    /// counting.
+    pub(crate) fn are_certainly_off(&self) -> bool {
+        self.level == No && self.states.iter().all(|it| it.is_known == Yes && !it.may_be_counting())
+    }
+
     /// Returns whether a rule that has switched the level off still waits for `min-on`.
     pub(crate) fn awaits_min_on(&self) -> Fact {
         Fact::any(self.states.iter().map(|state| state.awaits_min_on))

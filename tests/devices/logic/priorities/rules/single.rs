@@ -41,6 +41,10 @@ pub(super) struct RuleState {
 }
 
 impl RuleState {
+    pub(super) fn may_be_counting(&self) -> bool {
+        self.conditions.iter().any(|it| it.has_delay() && it.last_test != No && it.is_true() != Yes)
+    }
+
     /// Everything starts as `Maybe`, because a rule may inherit its hysteresis or its hold time
     /// from before an edit or a restart.
     pub(super) fn new(rule: &Rule, view: &View) -> RuleState {

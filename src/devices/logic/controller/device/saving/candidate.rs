@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use crate::controller::cluster::{DeviceKeys, KeyCache};
 use crate::controller::common::StoredCause;
 use crate::controller::device::Device;
+use crate::controller::output::Output;
 use crate::controller::saved::{SavedState, Stamp};
 use crate::{Action, KeyPart, Level, Report, token_of_client};
 
@@ -138,11 +139,12 @@ impl Device {
         let set_revision = keys.revision(KeyPart::Set).0;
         let valid_action = keys.action().filter(|action| self.interpret(*action).is_ok());
         if let Some(Action::Level(level)) = valid_action
-            && self
-                .output()
-                .is_some_and(|output| !output.is_guarded() && output.settings().resumes_level())
+            && self.output().is_some_and(|output| resumes(output, level))
         {
             state.millionths = level.as_millionths();
+            state.limited_millionths = None;
+            state.cut_short = false;
+            state.from_backup = false;
             state.timed = false;
             if let Some(rules) = &mut state.rules {
                 rules.overridden = true;
@@ -155,6 +157,12 @@ impl Device {
         }
         state
     }
+}
+
+/// Tells whether a start continues a plain command for this level.
+fn resumes(output: &Output, level: Level) -> bool {
+    let is_against_rules = level.is_on() && output.rules().has_rules();
+    output.settings().resumes_level() && !output.is_guarded() && !is_against_rules
 }
 
 /// Tells whether `set` holds a new command that `state` does not reflect.

@@ -16,6 +16,7 @@ pub(crate) use self::off_record::OffUpdate;
 use super::Device;
 use crate::controller::cluster::DeviceKeys;
 use crate::controller::common::Urgency;
+use crate::controller::output::Provenance;
 use crate::controller::saved::{SavedState, Stamp};
 use crate::{KeyPart, Level};
 
@@ -25,6 +26,13 @@ pub(crate) const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 impl Device {
     pub(crate) fn saved(&self) -> &SavedState {
         &self.saved
+    }
+
+    /// Tells whether a start continues the output's last command. It always continues a plain "off"
+    /// against the rules.
+    pub(crate) fn resumes_command(&self) -> bool {
+        let is_plain_off = self.saved.is_overridden() && !self.saved.level().is_on();
+        self.output.as_ref().is_some_and(|it| is_plain_off || it.settings().resumes_level())
     }
 
     /// Makes the version of its state at least this high.
@@ -72,10 +80,24 @@ impl Device {
 
     /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
     pub(crate) fn restore(&mut self, saved: SavedState, keys: &DeviceKeys, stamp: &Stamp) {
+        self.restore_from(saved, Provenance::Own, keys, stamp);
+    }
+
+    fn restore_from(
+        &mut self,
+        mut saved: SavedState,
+        provenance: Provenance,
+        keys: &DeviceKeys,
+        stamp: &Stamp,
+    ) {
         let Some(output) = &mut self.output else { return };
 
         let by = switched_by(keys, saved.level());
-        output.restore(&saved, by);
+        output.restore(&saved, provenance, by);
+        if provenance != Provenance::Own {
+            // With this board's stamp, the level must be one that the board can vouch for.
+            saved.millionths = output.level_at_start(&saved, provenance).as_millionths();
+        }
         if stamp.is_own(&saved.incarnation) {
             output.restore_next_window(saved.next_window_s);
         }
@@ -89,14 +111,15 @@ impl Device {
     /// Starts an output from `state` instead of the `inherited` state in its keys. See `rewind`.
     pub(crate) fn restore_after_rewind(
         &mut self,
-        state: SavedState,
+        (state, provenance): (SavedState, Provenance),
         inherited: &SavedState,
         keys: &DeviceKeys,
         stamp: &Stamp,
         has_synced: bool,
     ) {
         let version = inherited.version.max(state.version);
-        self.restore(SavedState { seen: inherited.seen, version, ..state }, keys, stamp);
+        let state = SavedState { seen: inherited.seen, version, ..state };
+        self.restore_from(state, provenance, keys, stamp);
 
         // `run-at-startup = false` assumes a level that is not known here. A momentary output is
         // the exception, because it rests at "off" and an extra run could trigger it.
@@ -115,7 +138,8 @@ impl Device {
         let safe = output.settings().safe_level();
         output.count_decision();
 
-        let mut saved = SavedState { millionths: safe.as_millionths(), ..self.saved.clone() };
+        let millionths = safe.as_millionths();
+        let mut saved = SavedState { millionths, limited_millionths: None, ..self.saved.clone() };
         if let Some(rules) = &mut saved.rules {
             rules.overridden = !safe.is_on();
         }

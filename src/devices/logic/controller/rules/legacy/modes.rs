@@ -116,9 +116,9 @@ impl RuleSet {
         self.is_latest()
     }
 
-    /// Tells whether a restart ends a plain override, as a value rule does because it cannot tell
+    /// Tells whether a restart ends a plain "on", as a value rule does because it cannot tell
     /// the age. Under `latest`, the rule's first reading does that instead.
-    pub(crate) fn ends_restored_override(&self) -> bool {
+    pub(crate) fn ends_restored_on(&self) -> bool {
         self.has_value_rule() && !self.is_latest()
     }
 

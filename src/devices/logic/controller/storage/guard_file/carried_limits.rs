@@ -4,20 +4,15 @@
 //! that a new store lacks. So a limit with another stamp is *carried*: the board enforces it,
 //! and writes it back to the key. Once the key has it, the key decides again.
 
-use std::time::Duration;
-
 use solder_base::types::{LeaseId, TxnOp, txn};
 
 use super::GuardFile;
 use crate::controller::cluster::{DeviceKeys, KeyCache};
-use crate::controller::common::Deadlines;
 use crate::controller::saved::{Guard, NO_VERSION, OffOverride, UNREADABLE_LIMIT};
 use crate::{DeviceName, KeyPart, Limit, rename_in_conditions};
 
 /// With the reports in the same transaction, this stays below `limits::TXN_OPS_MAX`.
 const TXN_LIMITS_MAX: usize = 16;
-
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Guard {
     /// Adapts a guard from the file to the board's current stamp and name.
@@ -82,20 +77,11 @@ fn with_conditions_of(stored: &str, carried: &str) -> Option<String> {
 
 impl GuardFile {
     /// Writes the next batch of carried limits to their keys, unless those change in the meantime.
-    pub(crate) fn carried_limit_ops(
-        &mut self,
-        keys: &KeyCache,
-        timer: &mut Deadlines,
-    ) -> Vec<TxnOp> {
+    pub(super) fn carried_limit_ops(&self, keys: &KeyCache) -> Vec<TxnOp> {
         let carried = self.wanted.iter().filter(|(_, guard)| guard.is_limit_carried);
-        let batch: Vec<_> = carried.take(TXN_LIMITS_MAX).collect();
-        if batch.is_empty() || !timer.is_due(self.write_back_at) {
-            return Vec::new();
-        }
-        self.write_back_at = timer.now() + RETRY_INTERVAL;
 
         let mut ops = Vec::new();
-        for (name, guard) in batch {
+        for (name, guard) in carried.take(TXN_LIMITS_MAX) {
             let Some(limit) = guard.limit.clone() else { continue };
             let key = DeviceName::new(&self.board, name).key(&KeyPart::Limit);
             let revision = keys.device(name).revision(KeyPart::Limit);

@@ -5,12 +5,15 @@
 
 mod carried_limits;
 mod reconcile;
+mod withdrawn_rules;
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::Bytes;
+use solder_base::types::{Bytes, Revision, TxnOp};
 
+use crate::controller::cluster::KeyCache;
 use crate::controller::common::Deadlines;
 use crate::controller::device::{Device, Devices, OffUpdate};
 use crate::controller::interface::{Config, Effect};
@@ -20,12 +23,17 @@ use crate::{DeviceName, EffectError, KeyPart, rename_in_conditions};
 /// The pause after a failed write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The pause between two writes of carried limits and pauses to the cluster.
+const WRITE_BACK_INTERVAL: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(crate) struct GuardFile {
     stamp: Stamp,
     board: String,
     wanted: Guards,
-    /// When carried limits may be written to the cluster again.
+    /// The keys and revisions of the revived rules whose pause the cluster may lack.
+    pauses: BTreeMap<Bytes, Revision>,
+    /// When carried limits and pauses may be written to the cluster again.
     write_back_at: Duration,
     /// The content of the file. `None`: it is damaged.
     stored: Option<Guards>,
@@ -142,6 +150,18 @@ impl GuardFile {
 
         self.running = Some(self.wanted.clone());
         Some(Effect::SaveGuards(self.wanted.clone()))
+    }
+
+    /// Returns the writes of the limits and pauses that an older store lacks.
+    pub(crate) fn write_back_ops(&mut self, keys: &KeyCache, timer: &mut Deadlines) -> Vec<TxnOp> {
+        let mut ops = self.carried_limit_ops(keys);
+        ops.extend(self.pause_ops(keys));
+        if ops.is_empty() || !timer.is_due(self.write_back_at) {
+            return Vec::new();
+        }
+
+        self.write_back_at = timer.now() + WRITE_BACK_INTERVAL;
+        ops
     }
 
     /// The result of `Effect::SaveGuards`.

@@ -1,6 +1,6 @@
 //! Reconciles the *guards* in this board's `guard_file` with the cluster's keys. A guard is what
 //! must hold an output off from the first moment after a power cut, without a quorum: its limit,
-//! and `off for` or `off keep`.
+//! and `off for` or `off keep`. `withdrawn_rules` has the rest of a guard.
 //!
 //! The cluster has both as well, in the keys `limit` and `saved`, but this board's own store may be
 //! out of date. So the newer copy applies at startup, and the result is corrected once the board
@@ -107,7 +107,8 @@ impl GuardFile {
 
         self.wanted.retain(|name, guard| {
             if devices.get(name).is_some_and(|device| device.output().is_some()) {
-                return guard.limit.is_some() || guard.off.is_some() || guard.version != NO_VERSION;
+                let has_override = guard.off.is_some() || guard.version != NO_VERSION;
+                return guard.limit.is_some() || has_override || !guard.withdrawn.is_empty();
             }
 
             guard.reconcile_carried_limit(keys.device(name), true);
