@@ -21,8 +21,8 @@
 //!
 //! ```text
 //! cargo test --test device_logic
-//! TRACE=1 SEED=17 cargo test --test device_logic under_random_faults -- --nocapture   # print each
-//! event SEEDS=0..100000 cargo test --profile soak --test device_logic under_random_faults
+//! TRACE=1 SEED=17 cargo test --test device_logic under_random_faults -- --nocapture
+//! SEEDS=0..100000 cargo test --profile soak --test device_logic under_random_faults
 //! BUG=StopLeavesOn cargo test --test device_logic -- --ignored --exact finds_every_deliberate_bug
 //! ```
 
@@ -30,6 +30,7 @@ mod board_pair;
 mod calendar;
 mod priorities;
 mod recipes;
+mod record;
 mod reloads;
 mod sim;
 mod single_board;
@@ -52,7 +53,7 @@ const SEEDS: Range<u64> = 0..500;
 
 /// A pass means little unless the seeds have produced each of these events often enough.
 /// The names are those that the simulator passes to `World::record_coverage`.
-const REQUIRED_EVENTS: [&str; 21] = [
+const REQUIRED_EVENTS: [&str; 26] = [
     // The store rejects writes: it is over its quota, is corrupt, or has no space for its WAL.
     "full stores",
     "corrupt alarms",
@@ -83,6 +84,12 @@ const REQUIRED_EVENTS: [&str; 21] = [
     "hung sensors",
     // A device changed so often that its board limited the writes of its state.
     "throttled devices",
+    // A board started with older data, which may have had a wire that was paused or removed since.
+    "lost writes",
+    "salvages",
+    "restores",
+    "new cards",
+    "withdrawn wires",
 ];
 
 /// Simulates random boards under random faults, and then checks that they have recovered.
@@ -95,6 +102,8 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
         world.run_latency_phase();
         // While the store rejects writes, outputs must stay safe. Afterwards, they must recover.
         world.run_full_store_phase();
+        // No output may come on because of what an older store says.
+        world.run_rewind_phase();
     })
 }
 
@@ -122,7 +131,8 @@ fn finds_every_deliberate_bug() {
         (Bug::SharedBudget, Invariant::Latency),
         // An output that switches too often is stopped forever, and keeps a wrong level.
         (Bug::ThrottleLatches, Invariant::FinalLevel),
-        (Bug::TimedSavedAsOn, Invariant::TimedCommandEnds),
+        (Bug::TimedSavedAsOn, Invariant::OnHasReason),
+        (Bug::WithdrawnRuleStaysOn, Invariant::OnHasReason),
         // A wire ignores that its input has changed while the board was down.
         (Bug::WireForgets, Invariant::FinalLevel),
         (Bug::RestartEndsFailsafe, Invariant::FailsafeSurvivesRestart),

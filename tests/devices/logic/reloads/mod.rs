@@ -73,6 +73,21 @@ fn invariants_hold_across_random_reloads() {
     }
 }
 
+#[test]
+fn rare_reloads_keep_the_invariants() {
+    let seeds = [
+        // An output is added and removed again while its board is cut off.
+        478,
+        // An output is retired after a failed "on" of a driver that has never worked.
+        1114, // A board gets an "off" before it has read the output's wire.
+        1109, // A reload switches an output off before its wire has read its input.
+        1327,
+    ];
+    for seed in seeds {
+        assert_eq!(simulate(seed, Bugs::default()).err(), None, "seed {seed}");
+    }
+}
+
 /// Each deliberate bug in the controller must violate a particular invariant.
 #[test]
 #[ignore = "slow"]

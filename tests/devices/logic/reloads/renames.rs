@@ -95,10 +95,11 @@ impl World {
         // A crash may lose the counter's last pulses, so the next save may have any count.
         reloads.saved_pulses_min = 0;
 
-        // The board's three state files may still have the names from before the last reload.
+        // The board's state files may still have the names from before the last reload.
         reloads.names.rename_entries(&mut board.volatile_file);
         reloads.names.rename_entries(&mut board.durable_file);
         reloads.names.rename_entries(&mut board.guard_file);
+        reloads.names.rename_entries(&mut board.record.known.states);
     }
 
     /// Moves the keys that still have an old name, in one transaction.

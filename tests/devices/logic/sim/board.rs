@@ -32,6 +32,7 @@ use solder_device_logic::{
 use super::faults::BoardFaults;
 use super::process::{Exit, SimProcess};
 use super::{BoardId, one_in, pick};
+use crate::record::Record;
 use crate::reloads::{ReloadState, counter_role};
 use crate::time::{millis, secs};
 
@@ -73,6 +74,14 @@ pub(crate) struct SimBoard {
     pub(crate) durable_file: SavedOutputs,
     /// The limits and overrides that keep outputs off. This file is always synced.
     pub(crate) guard_file: Guards,
+    /// The record is never synced, so a power cut takes it back to `record_on_disk`.
+    pub(crate) record: Record,
+    record_on_disk: Record,
+    /// A power cut has lost changes of the record since the last sync.
+    pub(crate) has_lost_record: bool,
+    /// When the board got an older store, and when it got a new SD card with that.
+    pub(crate) rewound_at: Option<Duration>,
+    pub(crate) new_card_at: Option<Duration>,
 
     pub(crate) faults: BoardFaults,
     /// Only the `reloads` tests set this.
@@ -89,6 +98,8 @@ pub(crate) struct SimOutput {
     pub(crate) is_virtual: bool,
     pub(crate) is_alert: bool,
     pub(crate) wire: Option<SimWire>,
+    /// The wire was paused or removed, and the board knows that by this time.
+    pub(crate) wire_ends_at: Option<Duration>,
     /// Whether the simulated clients send commands to this output.
     pub(crate) takes_commands: bool,
 
@@ -166,6 +177,32 @@ impl SimBoard {
 
     pub(crate) fn output_mut(&mut self, name: &str) -> &mut SimOutput {
         self.outputs.get_mut(name).expect("the board has this output")
+    }
+
+    pub(crate) fn write_back_record(&mut self) {
+        self.record_on_disk = self.record.clone();
+    }
+
+    pub(crate) fn lose_unsynced_record(&mut self) {
+        self.has_lost_record |= self.record.known != self.record_on_disk.known;
+        self.record.known = self.record_on_disk.known.clone();
+    }
+
+    /// Tells whether the board may lack its last decisions until it reaches the cluster.
+    pub(crate) fn may_have_forgotten(&self) -> bool {
+        self.has_lost_record && self.is_recovering
+    }
+
+    /// A new SD card knows only what the backup has.
+    pub(crate) fn replace_card(&mut self, now: Duration) {
+        self.record.replace_directory();
+        self.record.known = Default::default();
+        self.durable_file.clear();
+        self.guard_file.clear();
+        self.new_card_at = Some(now);
+        for output in self.outputs.values_mut() {
+            output.wire_ends_at = None;
+        }
     }
 
     pub(crate) fn start_count(&self) -> u64 {
@@ -271,6 +308,10 @@ impl SimOutput {
 }
 
 impl SimWire {
+    pub(crate) fn key(&self, board_id: BoardId, output: &str) -> String {
+        format!("devices/b{board_id}/{output}/wire/b{}/{}", self.input_board, self.input)
+    }
+
     /// Chooses the input's board. A wire from a float switch also gets random options.
     fn random(board_count: usize, input: &'static str, trigger: Trigger, rng: &mut Rng) -> SimWire {
         let mut config = Wire { trigger, ..Wire::default() };

@@ -110,6 +110,7 @@ impl World {
     fn finish_sync(&mut self, board_id: BoardId, snapshot: &Snapshot) {
         self.process_mut(board_id).watched_revision = Some(snapshot.revision);
         self.boards[board_id].is_recovering = false;
+        self.boards[board_id].has_lost_record = false;
         self.trace(|| format!("b{board_id} has synced at revision {}", snapshot.revision));
         self.notify_model(board_id, Observation::SnapshotReceived(&snapshot.rows));
         self.with_controller(board_id, |controller, now| controller.synced(now, &snapshot.rows));

@@ -93,6 +93,12 @@ impl ClusterFaults {
     pub(crate) fn record_fault_until(&mut self, end: Duration) {
         self.last_fault_ends_at = self.last_fault_ends_at.max(end);
     }
+
+    /// When the last fault so far ends, or the store accepts writes again.
+    pub(crate) fn end(&self) -> Duration {
+        let writable_at = self.over_quota_until.max(self.corrupt_until).max(self.full_wal_until);
+        self.last_fault_ends_at.max(writable_at)
+    }
 }
 
 impl BoardFaults {

@@ -1,4 +1,4 @@
-//! The last phase of a run of the device simulator (`World`): the cluster has a quorum, but rejects
+//! The fourth phase of a run of the device simulator (`World`): the cluster has a quorum, but rejects
 //! writes for a long time.
 //!
 //! Boards cannot publish their inputs then. So a pump whose float switch is on another board must

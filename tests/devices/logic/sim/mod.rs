@@ -5,12 +5,13 @@
 //! in virtual time. One seeded generator makes every random choice, so a seed always gives the
 //! same run. Changing the order of random draws changes the run of every seed.
 //!
-//! A standard run has four phases:
+//! A standard run has five phases:
 //!
 //! 1. Random faults, commands and input changes, for [`FAULT_PHASE`].
 //! 2. Recovery without new faults, after which every output must have its correct level.
 //! 3. A check that commands and button presses take effect quickly ([`latency`]).
 //! 4. A check of how devices behave while the store rejects writes ([`full_store`]).
+//! 5. A start with older data, as after a restore ([`rewinds`]).
 //!
 //! This file has the event loop. Each submodule adds the methods of one area to `World`.
 //!
@@ -28,6 +29,7 @@ mod full_store;
 pub(crate) mod invariants;
 mod latency;
 pub(crate) mod process;
+mod rewinds;
 pub(crate) mod runner;
 mod workload;
 
@@ -83,6 +85,8 @@ pub(crate) struct World {
     /// How far past noon the wall clocks were at time zero, or `None` if they are not trusted.
     pub(crate) clock_offset_s: Option<i64>,
     pub(crate) faults: ClusterFaults,
+    /// The boards have the outputs in the table of [`board`].
+    pub(crate) has_random_boards: bool,
     /// Only the `stale_data` tests set this.
     pub(crate) chain: Option<Chain>,
 
@@ -127,6 +131,7 @@ impl World {
     }
 
     pub(crate) fn add_random_boards(&mut self) {
+        self.has_random_boards = true;
         let board_count = self.rng.usize(2..=3);
         for _ in 0..board_count {
             self.boards.push(SimBoard::random(board_count, &mut self.rng));
@@ -186,6 +191,7 @@ impl World {
                 self.now = time;
                 self.check_deadlines();
                 self.check_limit_trips();
+                self.check_reasons();
             }
             event(self);
         }

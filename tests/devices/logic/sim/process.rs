@@ -14,6 +14,7 @@ use solder_device_logic::controller::{
 };
 use solder_device_logic::{BoardList, Calendar, KeyRow, Level};
 
+use super::board::SimBoard;
 use super::invariants::Invariant;
 use super::{BoardId, World};
 use crate::priorities::Observation;
@@ -120,11 +121,11 @@ impl World {
             board: format!("b{board_id}"),
             // A stamp identifies the data directory from which state was saved. Older versions
             // wrote no stamp. With `false`, the controller accepts unstamped state as its own.
-            has_always_stamped: false,
-            rewinds: 0,
-            known: Default::default(),
+            has_always_stamped: !board.record.directory.is_empty(),
+            rewinds: board.record.rewinds,
+            known: board.record.known.clone(),
             start_number: board.epoch,
-            list: BoardList::default(),
+            list: BoardList { incarnation: board.record.directory.clone(), ..BoardList::default() },
             devices: board.device_specs(),
             allows_free_lines: false,
             report_bytes_per_day: REPORT_BYTES_PER_DAY,
@@ -196,6 +197,11 @@ impl World {
         // The volatile file survives a crash, but only the durable file survives a power cut.
         if exit == Exit::PowerCut {
             board.volatile_file.clear();
+            // Linux may or may not have written the record in time.
+            if board.exit_count().is_multiple_of(2) {
+                board.write_back_record();
+            }
+            board.lose_unsynced_record();
         }
 
         // GPIO lines go off without power. An interrupted program may or may not have switched.
@@ -249,6 +255,7 @@ impl World {
         for poll_count in 0.. {
             let effects = self.controller(board_id).poll(uptime);
             if effects.is_empty() {
+                self.update_record(board_id);
                 return self.audit_controller(board_id, uptime);
             }
             assert!(poll_count < POLLS_MAX, "the controller is in a loop: {effects:?}");
@@ -262,6 +269,15 @@ impl World {
                 self.update_model(board_id);
             }
         }
+    }
+
+    fn update_record(&mut self, board_id: BoardId) {
+        // The other runs assume the worst case, in which a board has lost its record.
+        if !self.has_random_boards {
+            return;
+        }
+        let SimBoard { process, record, .. } = &mut self.boards[board_id];
+        record.update(&mut process.as_mut().expect("the process is running").controller);
     }
 
     fn audit_controller(&mut self, board_id: BoardId, uptime: Duration) {

@@ -24,9 +24,7 @@ impl World {
     pub(crate) fn put_wire_keys(&mut self, board_id: BoardId) {
         for (name, output) in &self.boards[board_id].outputs {
             let Some(wire) = output.wire else { continue };
-            let key =
-                format!("devices/b{board_id}/{name}/wire/b{}/{}", wire.input_board, wire.input);
-            self.store.write(vec![put_op(&key, &wire.config.to_string())]);
+            self.store.write(vec![put_op(&wire.key(board_id, name), &wire.config.to_string())]);
         }
     }
 

@@ -10,7 +10,7 @@
 //! `command_identified_by` can trace a driver call back to its command.
 
 use solder_base::types::{TxnOp, TxnRequest};
-use solder_device_logic::{Action, DeviceName, KeyPart, Level, Outcome};
+use solder_device_logic::{Action, DeviceName, IfUnknown, KeyPart, Level, Outcome};
 
 use super::Invariant;
 use crate::sim::board::SimOutput;
@@ -177,9 +177,12 @@ impl World {
             .is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)));
         let is_surely_applied =
             output.level == call.level && !board.faults.has_had_broken_drivers();
-        // The output's safety settings, its `hold` wire or a timed command need a running process.
+        let goes_off_if_unknown =
+            output.wire.is_some_and(|wire| wire.config.if_unknown == Some(IfUnknown::Off));
+        // The output's safety settings, such a wire, its `hold` wire or a timed command need a running process.
         output.rules.needs_supervision()
             || name == "light"
+            || (is_surely_applied && goes_off_if_unknown)
             || (is_timed_command && is_surely_applied)
     }
 

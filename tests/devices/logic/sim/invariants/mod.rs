@@ -5,7 +5,7 @@
 //!
 //! | Module | When its checks run |
 //! |---|---|
-//! | [`deadlines`] | Whenever time advances |
+//! | [`deadlines`], [`reasons`] | Whenever time advances |
 //! | [`events`] | At a driver call, a command's outcome, a write, or a clean stop |
 //! | [`final_state`] | Long after the last fault |
 //!
@@ -17,6 +17,7 @@
 mod deadlines;
 mod events;
 mod final_state;
+mod reasons;
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -35,6 +36,8 @@ pub(crate) enum Invariant {
     VisitsSuffice,
 
     // Deadlines. They apply while the process runs.
+    /// An output that is on has a reason that holds now.
+    OnHasReason,
     /// `on for 5s` ends on time, and a restart does not extend it.
     TimedCommandEnds,
     /// No output exceeds its `longest-on` time or its pulse length.
