@@ -188,7 +188,7 @@ fn an_internal_line_needs_its_address_in_the_config() {
     wait_for_error(&server, "slip", "pinctrl-bcm2835:37");
     wait_for_state(&server, "meant", "off");
     for name in ["SD1_DATA1", "GPIO49", "pinctrl-bcm2835:49"] {
-        server.cli().fails(&format!("gpio set shed/{name} on"));
+        server.cli().fails(format!("gpio set shed/{name} on"));
     }
     assert_eq!(client.call(Read, 49, 0), BAD_GPIO);
     assert_eq!(client.call(Write, 49, HIGH), BAD_GPIO);
@@ -234,7 +234,7 @@ fn a_line_is_one_line_under_all_its_names() {
         wait_for_state(&server, device, "off");
 
         for name in names {
-            server.cli().ok(&format!("gpio set shed/{name} on"));
+            server.cli().ok(format!("gpio set shed/{name} on"));
             wait_for_state(&server, device, "on");
             assert_eq!(client.read(4), HIGH, "{name} with {config}");
             client.ok(Write, 4, LOW);
@@ -280,7 +280,7 @@ fn an_output_has_a_pull_towards_its_safe_level() {
          [devices.fan]\nline = 'GPIO6'\nfailsafe = 'on'",
     );
     for (device, line, pull) in [("heater", 17, "up"), ("lamp", 5, "down"), ("fan", 6, "up")] {
-        server.cli().ok(&format!("gpio set shed/{device} off"));
+        server.cli().ok(format!("gpio set shed/{device} off"));
         assert_eq!(board.get(PI, line, "pull"), pull, "{device}");
     }
 

@@ -118,6 +118,12 @@ fn invariants_hold_under_random_faults() {
     }
 }
 
+/// A salvage brings back a command from before the output's first report.
+#[test]
+fn command_without_a_saved_state_does_not_run_again() {
+    assert_eq!(simulate(11_704, Bugs::default()).err(), None);
+}
+
 /// Enables one deliberate bug in the controller at a time. Each bug must violate a particular
 /// invariant, which proves that the check of that invariant works.
 ///

@@ -131,10 +131,7 @@ fn a_limit_that_cannot_notice_a_dead_sender_is_rejected_or_trips() {
     cli.retry("gpio rule m0/lamp closed --while 'm0/door off'");
     wait_for_state(&board.cluster, "m0/lamp", "on");
     for condition in ["m0/door off", "m0/lamp on"] {
-        assert_contains(
-            &cli.fails(&format!("gpio limit m0/heater --while '{condition}'")),
-            PROBLEM,
-        );
+        assert_contains(&cli.fails(format!("gpio limit m0/heater --while '{condition}'")), PROBLEM);
     }
 
     board.cluster.put(0, "devices/m0/heater/limit", "while m0/lamp on");

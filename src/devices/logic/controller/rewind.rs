@@ -103,9 +103,13 @@ impl Controller {
             return !self.stamp.is_own(&saved.incarnation);
         }
 
-        // A renamed output has only its command, and so has an output of an older version.
+        // A renamed output has only its command, and so has an output of an older version. So has
+        // a store that has gone back to before the output's first report.
         let list = self.keys.board_list().unwrap_or_default();
-        keys.has(KeyPart::Set) && !self.stamp.is_from_directory(&list.incarnation)
+        let has_lost_state =
+            self.config.rewinds > 0 && keys.revision(KeyPart::Set).0 <= self.config.known.revision;
+        keys.has(KeyPart::Set)
+            && (has_lost_state || !self.stamp.is_from_directory(&list.incarnation))
     }
 
     /// Returns the newest state that the board itself has of a device. `file` is from the state
