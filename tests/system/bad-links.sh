@@ -96,7 +96,7 @@ END
     cat >"$work/tank.toml" <<END
 gpio = "simulated"
 devices.button = { line = "GPIO5" }
-devices.temp = { sensor = "$work/temp", interval = "1s" }
+devices.temp = { sensor = "$work/temp", interval = "1s", max-age = "never" }
 END
     cat >"$work/house.toml" <<END
 gpio = "simulated"

@@ -49,6 +49,7 @@ printf '#!/bin/sh\necho $1 >/run/heater/level\n' | install /dev/stdin /usr/local
 install -m 644 /dev/stdin /etc/solder/conf.d/house.toml <<END
 [devices.temperature]
 sensor = "/var/lib/house/temperature"
+max-age = "never"
 interval = "1s"
 [devices.heater]
 command = "/usr/local/bin/relay"

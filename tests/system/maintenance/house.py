@@ -57,6 +57,7 @@ failsafe-after = "10s"
 
 [devices.temperature]
 sensor = "{HARDWARE_DIR}/temperature"
+max-age = "24h"
 interval = "1s"
 """
 
