@@ -185,7 +185,7 @@ fn kept_condition(kept: &BTreeMap<String, Kept>) -> Condition {
         } else if let Some(state) = &kept.state {
             after_rewind.push(format!("kept {name} {state}"));
         } else if kept.is_cut_short {
-            others.push(format!("{name} was on before the restart, and stays off"));
+            others.push(format!("{name} was on, and has stayed off since a restart"));
         }
 
         if kept.limit.is_some() {

@@ -22,7 +22,9 @@ impl Record {
 
         for (name, output) in changes.entries {
             self.known.revision = self.known.revision.max(output.revision);
-            match output.state {
+            // Without a stamp, version 0 would look like the file of an early release.
+            let is_stamped = !self.directory.is_empty();
+            match output.state.filter(|known| is_stamped || known.state.version > 0) {
                 Some(state) => self.known.states.insert(name, state),
                 None => self.known.states.remove(&name),
             };

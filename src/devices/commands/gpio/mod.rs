@@ -230,9 +230,8 @@ pub(crate) enum GpioCommand {
     /// limit. A condition or an unknown sensor switches the output off without waiting for
     /// --min-on.
     ///
-    /// Unlike pausing, removing a follow wire leaves the level alone. That does not apply if the
-    /// wire has --if-unknown or --while, or if the output has safety settings, a limit, or the mode
-    /// 'any' or 'all'.
+    /// The output of a follow wire goes off when the input is unknown, when you pause or remove the
+    /// wire, and when Solder stops. With --if-unknown hold, only a pause or a removal does that.
     ///
     /// The command rejects a cycle of wires, and a cycle of conditions in which an output undoes
     /// its own change. Outputs may exclude each other: give each of them --while 'OTHER off'.

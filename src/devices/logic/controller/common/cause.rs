@@ -67,7 +67,7 @@ impl Cause {
             Cause::RestartLoop => "the restart protection".to_owned(),
             Cause::Shutdown => "shutdown".to_owned(),
             Cause::Reload => "a reload of the config".to_owned(),
-            Cause::Restart => "a restart, which ended its last command".to_owned(),
+            Cause::Restart => "a restart, which switched it off".to_owned(),
             Cause::Rewind => "a recovery of the store".to_owned(),
         }
     }

@@ -67,10 +67,13 @@ impl DeviceStatus {
     }
 
     /// The field `note` of the report.
-    fn note(&self) -> String {
+    fn note(&self, is_from_backup: bool) -> String {
         let mut notes: Vec<String> = self.ignored.iter().map(ToString::to_string).collect();
         match self.trust {
             Trust::Current | Trust::Assumed => {}
+            Trust::Stale if is_from_backup => {
+                notes.push("it is on as in a backup, and counts once you set it again".to_owned());
+            }
             Trust::Overdue | Trust::Stale => notes.push("its inputs are out of date".to_owned()),
             Trust::Unknown | Trust::Unread => {
                 notes.push("its inputs are unknown, or its rules are not running".to_owned());
@@ -192,7 +195,7 @@ impl Device {
             by: status.by.clone(),
             cause: cause.unwrap_or_default(),
             error: status.error_message(),
-            note: status.note(),
+            note: status.note(self.output.as_ref().is_some_and(|output| output.is_from_backup())),
             throttled: status.throttled_at.is_some(),
             awaits_value: self.awaits_value(),
             unsubscribed: self.topic.as_ref().is_some_and(TopicState::is_unsubscribed),

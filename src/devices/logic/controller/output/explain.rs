@@ -179,9 +179,12 @@ impl Output {
     }
 
     fn override_row(&self, clock: &WallClock) -> Option<PriorityRow> {
-        let row = |level, cause: &Cause| PriorityRow {
-            by: cause.name(),
-            ..new_row(Priority::Override, level, format!("set by {}", cause.name()))
+        let row = |level, cause: &Cause| {
+            let reason = match cause {
+                Cause::Start(None) => "set before its board started".to_owned(),
+                _ => format!("set by {}", cause.name()),
+            };
+            PriorityRow { by: cause.name(), ..new_row(Priority::Override, level, reason) }
         };
         if let Some((level, cause)) = self.attempted() {
             return Some(row(level, cause));

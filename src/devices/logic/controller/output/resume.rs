@@ -182,8 +182,10 @@ impl Output {
         let resumes = self.settings.resumes_level() || start == Start::Overridden;
         let cause = match start {
             _ if start.level().is_on() || !was_on => {
-                Cause::Start(by.filter(|_| resumes && !saved.timed))
+                let is_unchanged = resumes && !saved.timed && start.level() == saved.level();
+                Cause::Start(by.filter(|_| is_unchanged))
             }
+            _ if by == Some(Cause::Limit.name()) => Cause::Limit,
             _ if is_inherited || by == Some(Cause::Rewind.name()) => Cause::Rewind,
             _ => Cause::Restart,
         };

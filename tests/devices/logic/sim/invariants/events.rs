@@ -177,8 +177,9 @@ impl World {
             .is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)));
         let is_surely_applied =
             output.level == call.level && !board.faults.has_had_broken_drivers();
-        let goes_off_if_unknown =
-            output.wire.is_some_and(|wire| wire.config.if_unknown == Some(IfUnknown::Off));
+        // Commands use dimmed levels, so only the wire can have switched it fully on.
+        let goes_off_if_unknown = call.level == Level::ON
+            && output.wire.is_some_and(|wire| wire.config.if_unknown == Some(IfUnknown::Off));
         // The output's safety settings, such a wire, its `hold` wire or a timed command need a running process.
         output.rules.needs_supervision()
             || name == "light"
