@@ -72,6 +72,26 @@ fn schedule_does_not_end_a_failsafe() {
 }
 
 #[test]
+fn off_ends_with_its_window_on_a_board_that_starts_without_a_clock() {
+    for (downtime, is_on) in [(secs(600), false), (24 * HOUR, true)] {
+        let mut pair = setup(OutputRules::default());
+        pair.put("shed/heater/schedule", "11:00 to 13:00");
+        pair.command(SHED, "heater", "off");
+        pair.wait(secs(10));
+
+        pair.cut_power(SHED);
+        pair.wait(downtime);
+        let clock = pair.wall_clock_start_s.take();
+        pair.start(SHED);
+        assert!(!pair.is_on_after("heater", secs(30)));
+
+        pair.wall_clock_start_s = clock;
+        pair.run_until_idle();
+        assert_eq!(pair.is_on_after("heater", secs(30)), is_on, "{downtime:?}");
+    }
+}
+
+#[test]
 fn momentary_output_does_not_pulse_for_a_missed_start() {
     let mut pair = setup(momentary());
     let windows = "11:00 to 12:30; 13:00 to 13:30; 14:00 to 14:30; 15:00 to 15:30";

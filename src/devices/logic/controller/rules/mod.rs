@@ -121,11 +121,12 @@ impl RuleSet {
         !self.wants_on() && self.iter().any(|(_, rule)| rule.conditions().is_provisional())
     }
 
-    /// The Unix time at which the first named rule will start, or at which all rules that want "on"
-    /// now will have ended. `None` if the windows of named rules do not decide that.
+    /// The Unix time at which the first rule will start, or at which all rules that want "on" now
+    /// will have ended. `None` if the windows of named rules and the schedule do not decide that.
     pub(crate) fn next_window_change_s(&self) -> Option<i64> {
         let change_s = |(part, rule): (&KeyPart, &RunningAutomation)| {
-            part.rule_name().and(rule.conditions().next_window_change_s())
+            let is_counted = part.rule_name().is_some() || *part == KeyPart::Schedule;
+            rule.conditions().next_window_change_s().filter(|_| is_counted)
         };
         if !self.wants_on() {
             return self.iter().filter_map(change_s).min();

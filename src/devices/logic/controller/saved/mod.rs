@@ -108,7 +108,7 @@ pub struct SavedRules {
     /// The output's saved level comes from a command, and lasts until the rules change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overridden: bool,
-    /// The Unix time at which a window of a named rule will end that override.
+    /// The Unix time at which a window will end that override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overridden_until: Option<i64>,
     /// The Unix time at which a value rule will end that override.
