@@ -2,6 +2,7 @@
 //!
 //! The model works out in advance whether the schedule is on in each minute of the year. The output
 //! follows each change of the schedule. A command overrides the schedule until its next change.
+//! A start ends a command for "on", but not one for "off".
 //!
 //! The `year` tests run real device controllers for a simulated year, and compare a lamp with this
 //! model. Times are whole minutes.
@@ -87,7 +88,9 @@ pub(crate) struct ScheduleModel {
     wants_on: bool,
     /// The index in `is_open` at which that changes next.
     next_change: Option<usize>,
-    /// The predicted level while the board runs. A command sets it directly.
+    /// The index at which an "off" from before the start ends. It waits for a trusted clock.
+    restored_off_end: Option<usize>,
+    /// The predicted level while the board runs.
     pub(crate) is_on: bool,
 }
 
@@ -106,6 +109,21 @@ impl ScheduleModel {
         ScheduleModel { is_open, ..ScheduleModel::default() }
     }
 
+    /// The output keeps this level until the schedule's next change.
+    pub(crate) fn command(&mut self, is_on: bool) {
+        self.is_on = is_on;
+        self.restored_off_end = None;
+    }
+
+    pub(crate) fn start(&mut self, clock: Option<isize>) {
+        if self.wants_on && !self.is_on {
+            self.restored_off_end = self.next_change;
+        }
+        self.wants_on = false;
+        self.is_on = false;
+        self.observe_clock_jump(clock);
+    }
+
     /// `clock` is the minute of the year that the board's clock shows, or `None` if the clock is
     /// not trusted. The schedule is off without a clock.
     pub(crate) fn observe_clock(&mut self, clock: Option<isize>) {
@@ -118,6 +136,12 @@ impl ScheduleModel {
             self.wants_on = wants_on;
             self.is_on = wants_on;
             self.find_next_change(now);
+        }
+
+        if let Some(now) = now
+            && self.restored_off_end.take().is_some_and(|end| now < end)
+        {
+            self.is_on = false;
         }
     }
 

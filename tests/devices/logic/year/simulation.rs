@@ -245,8 +245,7 @@ impl YearSimulation {
 
         if is_for_lamp {
             self.pair.command(SHED, "lamp", command);
-            // The model keeps this level until the schedule's next change.
-            self.lamp.is_on = is_on;
+            self.lamp.command(is_on);
         } else {
             self.pair.command(SHED, "heater", command);
             self.heater.command(is_on);
@@ -314,6 +313,7 @@ impl YearSimulation {
         self.pair.run_until_idle();
         if self.shed.is_running {
             self.lamp.observe_clock_jump(self.shed_clock());
+            self.heater.observe_clock(skew);
         }
     }
 
@@ -330,8 +330,8 @@ impl YearSimulation {
         self.pair.start(SHED);
         self.shed.is_running = true;
         self.shed.is_connected = true;
-        self.heater.start();
-        self.lamp.observe_clock_jump(self.shed_clock());
+        self.heater.start(self.shed.clock_skew);
+        self.lamp.start(self.shed_clock());
     }
 
     fn shut_down_shed(&mut self) {

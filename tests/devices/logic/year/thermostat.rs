@@ -3,14 +3,14 @@
 //! The heater switches on below 20 degrees and off at 21 degrees, but only after a minimum time in
 //! its current state. It switches off immediately if the window opens, or if an input becomes
 //! unknown. A command overrides the thermostat for an hour, or until the thermostat wants another
-//! level.
+//! level. A start ends a command for "on", but not one for "off".
 //!
 //! The `year` tests run real device controllers for a simulated year, and compare the heater with
 //! this model. The *demand* is whether the thermostat wants the heater on.
 
 use std::time::Duration;
 
-use crate::time::{HOUR, millis};
+use crate::time::{HOUR, millis, secs};
 
 /// About 40 and 45 minutes. The odd milliseconds keep these deadlines from coinciding with other
 /// events, whose order would then be ambiguous.
@@ -40,6 +40,12 @@ pub(crate) struct ThermostatModel {
     /// The last demand that the thermostat has acted on. With `None`, it acts on any demand.
     last_demand: Option<bool>,
     override_ends_at: Option<Duration>,
+    /// The same time in seconds of the board's clock, once that clock has been trusted.
+    override_ends_by_clock: Option<i64>,
+    /// How many seconds the clock is ahead, or `None` if it is not trusted.
+    clock_skew_s: Option<i64>,
+    /// An "off" is from before the start, and the inputs have been unknown since.
+    is_restored_off: bool,
     /// The minimum times count from here.
     switched_at: Duration,
 
@@ -51,6 +57,7 @@ pub(crate) struct ThermostatModel {
 impl ThermostatModel {
     pub(crate) fn set_inputs(&mut self, inputs: ThermostatInputs) {
         self.inputs = inputs;
+        self.is_restored_off &= inputs.degrees.is_none() && inputs.is_window_open != Some(true);
         self.act();
     }
 
@@ -60,17 +67,49 @@ impl ThermostatModel {
         // until the demand changes, or until the end of the override clears `last_demand`.
         self.last_demand = Some(self.update_demand());
         self.override_ends_at = Some(self.now + HOUR);
+        self.override_ends_by_clock = self.override_end_by_clock();
+        self.is_restored_off = false;
     }
 
     pub(crate) fn power_off(&mut self) {
+        self.is_restored_off =
+            self.override_ends_at.is_some() && !self.is_on && self.last_demand == Some(true);
         self.switch(false);
     }
 
-    /// A start ends any override, and restarts the minimum off time.
-    pub(crate) fn start(&mut self) {
-        self.last_demand = None;
-        self.override_ends_at = None;
+    /// A start restarts the minimum off time. It also restarts the hour of an "off", until a trusted
+    /// clock tells how much of it is left.
+    pub(crate) fn start(&mut self, clock_skew: Option<isize>) {
+        self.last_demand = self.is_restored_off.then_some(true);
+        self.override_ends_at = self.is_restored_off.then_some(self.now + HOUR);
         self.switched_at = self.now;
+        self.clock_skew_s = None;
+        self.observe_clock(clock_skew);
+    }
+
+    /// `skew` is how many minutes the clock is ahead, or `None` if it is not trusted.
+    pub(crate) fn observe_clock(&mut self, skew: Option<isize>) {
+        let Some(skew_s) = skew.map(|minutes| 60 * minutes as i64) else { return };
+        let is_first = self.clock_skew_s.replace(skew_s).is_none();
+
+        if is_first && let Some(end_s) = self.override_ends_by_clock {
+            let end = secs((end_s - skew_s).max(0) as u64).max(self.now);
+            self.override_ends_at = self.override_ends_at.map(|latest| latest.min(end));
+        }
+        self.override_ends_by_clock = self.override_end_by_clock();
+        self.end_override_if_due();
+    }
+
+    fn override_end_by_clock(&self) -> Option<i64> {
+        Some(self.override_ends_at?.as_secs() as i64 + self.clock_skew_s?)
+    }
+
+    fn end_override_if_due(&mut self) {
+        if self.override_ends_at == Some(self.now) {
+            self.override_ends_at = None;
+            self.last_demand = None;
+            self.is_restored_off = false;
+        }
     }
 
     /// Lets time pass while the board runs.
@@ -82,10 +121,7 @@ impl ThermostatModel {
                 Some(deadline) if deadline <= end => self.now = deadline,
                 _ => break,
             }
-            if self.override_ends_at == Some(self.now) {
-                self.override_ends_at = None;
-                self.last_demand = None;
-            }
+            self.end_override_if_due();
         }
         self.now = end;
     }
@@ -93,7 +129,7 @@ impl ThermostatModel {
     /// Acts on a change of the demand. If a minimum time delays that, returns when the time ends.
     fn act(&mut self) -> Option<Duration> {
         let demand = self.update_demand();
-        if self.last_demand == Some(demand) {
+        if self.last_demand == Some(demand) || self.is_restored_off {
             return None;
         }
 

@@ -39,10 +39,10 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
 
     lan.assert_one_healthy_cluster_of(&[0, 2, 3], Voters(3));
     assert_eq!(lan.member_names(0), ["n1", "n2", "n3"]);
-    // The new n2 obeys the command and the wire that were stored for the old n2.
-    lan.wait_for_device_key("n2/GPIO17", "on");
-    lan.cli(0).ok("gpio press n1/GPIO5");
+    // The new n2 does not inherit the old n2's "on", but it obeys the stored wire.
     lan.wait_for_device_key("n2/GPIO17", "off");
+    lan.cli(0).ok("gpio press n1/GPIO5");
+    lan.wait_for_device_key("n2/GPIO17", "on");
 
     // The old board cannot return.
     lan.spawn(1);
@@ -53,7 +53,7 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
     lan.restart(3);
     assert_eq!(lan.id(3), id);
     assert_eq!(lan.member_names(3), lan.member_names(0));
-    lan.wait_for_device_key("n2/GPIO17", "off");
+    lan.wait_for_device_key("n2/GPIO17", "on");
     lan.assert_one_healthy_cluster_of(&[0, 2, 3], Voters(3));
 }
 

@@ -17,6 +17,7 @@
 
 use std::time::Duration;
 
+use solder_base::types::{Bug, Bugs};
 use solder_device_logic::{Action, IfUnknown, Level, Trigger};
 
 use super::Invariant;
@@ -34,6 +35,13 @@ impl World {
     pub(crate) fn check_reasons(&mut self) {
         // The other runs have other outputs, and checks of their own.
         if !self.has_random_boards {
+            return;
+        }
+        // Most deliberate bugs leave an output on, and each must reach its own invariant.
+        let is_checked = self.bugs == Bugs::default()
+            || self.bugs.has(Bug::TimedSavedAsOn)
+            || self.bugs.has(Bug::WithdrawnRuleStaysOn);
+        if !is_checked {
             return;
         }
 
