@@ -123,6 +123,13 @@ pub(super) enum WireAction {
 }
 
 impl WireAction {
+    fn text(self) -> &'static str {
+        match self {
+            WireAction::Toggle => "toggle",
+            WireAction::Follow => "follow if-unknown off",
+        }
+    }
+
     /// Updates a lamp whose board has received a press and a release of the button.
     fn apply_press(self, lamp: &mut PossibleStates) {
         match self {
@@ -148,6 +155,8 @@ pub(super) struct Wire {
     action: WireAction,
     /// By this time, the lamp's board has certainly loaded the wire.
     loaded_by: Instant,
+    /// Its lamp was removed. The board pauses the wire if it reaches the cluster without the lamp.
+    may_be_paused: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -203,6 +212,10 @@ impl Model {
         let board = &mut self.boards[lamp.board];
         let device = board.devices.remove(&lamp.name).unwrap();
         board.removed_lamps.push((lamp.name.clone(), device.kind.line().unwrap()));
+
+        for (id, wire) in &mut self.wires {
+            wire.may_be_paused |= id.output == *lamp;
+        }
     }
 
     /// Adds the lamp that was last removed from this line, if any, and returns its name.
@@ -245,7 +258,18 @@ impl Model {
 /// Recording events.
 impl Model {
     pub(super) fn add_wire(&mut self, id: WireId, action: WireAction) {
-        self.wires.insert(id, Wire { action, loaded_by: Instant::now() + WIRE_LOAD_TIME });
+        self.remove_wire(&id);
+        let loaded_by = Instant::now() + WIRE_LOAD_TIME;
+        self.wires.insert(id, Wire { action, loaded_by, may_be_paused: false });
+    }
+
+    /// A follow wire may have switched its lamp off since the views last agreed.
+    pub(super) fn remove_wire(&mut self, id: &WireId) {
+        if self.wires.remove(id).is_some_and(|wire| wire.action == WireAction::Follow)
+            && let Some(lamp) = self.find_device(&id.output)
+        {
+            lamp.states.allow_late("off");
+        }
     }
 
     /// Records that a button was pressed and released, or may have been.
@@ -256,8 +280,8 @@ impl Model {
             }
             // The lamp's board may miss a press if there was a fault, or if it has not loaded the
             // wire yet. It may also act on a press whose command seemed to fail.
-            let is_certain =
-                self.commands_must_succeed && is_confirmed && wire.loaded_by < Instant::now();
+            let is_active = wire.loaded_by < Instant::now() && !wire.may_be_paused;
+            let is_certain = self.commands_must_succeed && is_confirmed && is_active;
             let Some(lamp) = self.find_device(&id.output) else { continue };
 
             if is_certain {
@@ -274,6 +298,18 @@ impl Model {
         self.commands_must_succeed = false;
         for device in self.boards.iter_mut().flat_map(|board| board.devices.values_mut()) {
             device.states.record_fault();
+        }
+    }
+
+    /// During a fault, a follow wire switches its lamp off once it misses its button or its board.
+    pub(super) fn record_unknown_inputs(&mut self) {
+        for (id, wire) in self.wires.clone() {
+            if !self.commands_must_succeed
+                && wire.action == WireAction::Follow
+                && let Some(lamp) = self.find_device(&id.output)
+            {
+                lamp.states.allow_late("off");
+            }
         }
     }
 
@@ -345,9 +381,12 @@ impl Model {
         // The wires of a removed lamp are not shown.
         for (WireId { output, input }, wire) in &self.wires {
             if self.boards[output.board].devices.contains_key(&output.name) {
-                let action = if wire.action == WireAction::Toggle { "toggle" } else { "follow" };
+                let mut texts = vec![wire.action.text().to_owned()];
+                if wire.may_be_paused {
+                    texts.push(format!("paused {}", wire.action.text()));
+                }
                 let name = wire_name(&output.to_string(), &input.to_string());
-                allowed.insert(name, vec![action.to_owned()]);
+                allowed.insert(name, texts);
             }
         }
         allowed

@@ -141,6 +141,7 @@ impl Run {
             BOARDS => AGREEMENT_TIMEOUT,
             _ => AGREEMENT_TIMEOUT_WITH_OFFLINE_BOARD,
         };
+        self.model.record_unknown_inputs();
         // The model allows the result of an unanswered command only for a limited time. Ask it
         // once, so that a state that is allowed now stays allowed while the views catch up.
         let allowed = self.model.allowed_states();

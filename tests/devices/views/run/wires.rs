@@ -103,7 +103,7 @@ impl Run {
             via,
             &format!("gpio wire {} {} --remove", wire.input, wire.output),
         )?;
-        self.model.wires.remove(&wire);
+        self.model.remove_wire(&wire);
         Ok(())
     }
 
