@@ -6,8 +6,8 @@
 //! - An edit that changes nothing writes nothing.
 //! - No edit of a rule changes how the output's other rules combine.
 //! - A rule keeps its lease, so a temporary rule stays temporary. But it loses the lease of an
-//!   access token, because it belongs to whoever has written it last. A limit must not expire, so
-//!   it loses any lease.
+//!   access token, because it belongs to the client that wrote it last. A limit must not expire,
+//!   so it loses any lease.
 //! - Whatever is wrong with a stored rule, it can be paused and removed. A limit can always lose
 //!   conditions.
 

@@ -1,7 +1,7 @@
 //! Keeps a comparison from being read in another unit than the one that it was written in. After a
 //! thermometer has changed from °C to °F, `above 2` would let a pump run in a hard frost.
 //!
-//! A comparison without a unit is in the current unit of its devices, whoever has written it. So
+//! A comparison without a unit is in the current unit of its devices, regardless of its author. So
 //! before a board publishes another unit for a device, or removes the device, it adds the old unit
 //! to all comparisons that read the device. An export adds the current unit:
 //!

@@ -337,7 +337,7 @@ fn an_output_stays_on_its_chip_until_the_config_names_another() {
     server.cli().ok("gpio set shed/valve on");
     assert_eq!(board.get("1-0020", 3, "level"), "1");
 
-    // The first expander is gone: while the server runs, for fail-safe, and after a restart.
+    // The first expander is missing: while the server runs, for fail-safe, and after a restart.
     fs::remove_file(board.root.path().join("dev/gpiochip2")).unwrap();
     board.set("1-0020", 3, "unplugged", "yes");
     server.cli().fails("gpio set shed/valve off");

@@ -6,7 +6,7 @@
 //! outputs. Keys with another stamp are *inherited*: they have an unknown age, and say nothing
 //! about the hardware. If the board's [`KnownOutputs`](super::KnownOutputs) has such an output as
 //! off, the output starts from that record, as after an ordinary restart. Otherwise `output::start`
-//! is told that its state is inherited.
+//! treats its state as inherited.
 //!
 //! A pending command in inherited keys is dropped unless it has the same effect as the start. The
 //! first report replaces the stamp and the command in one transaction, so a restart at any moment

@@ -68,7 +68,7 @@ pub struct SavedState {
     /// The output is held after a rewind. See `output::kept_off`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
-    /// A virtual switch is on only because a backup says so. Until it gets a command, it switches
+    /// A virtual switch is on only because it was in a backup. Until it gets a command, it switches
     /// nothing on and satisfies no limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub from_backup: bool,

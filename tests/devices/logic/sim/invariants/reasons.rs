@@ -33,7 +33,7 @@ const REMOTE_DELAY_MAX: Duration = LEASE_TTL.saturating_add(secs(5));
 
 impl World {
     pub(crate) fn check_reasons(&mut self) {
-        // The other runs have other outputs, and checks of their own.
+        // The other runs have other outputs, and separate checks.
         if !self.has_random_boards {
             return;
         }
