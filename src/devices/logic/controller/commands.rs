@@ -4,19 +4,18 @@
 //! input, and a level makes it an output. An output with a limit, `off for` or `off keep` is
 //! *guarded*, and stays an output. If a pigpio client asks to make it an input, it goes off.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::Revision;
 
 use super::Controller;
 use super::common::{Cause, Timing, Urgency};
-use super::device::{DeviceSpec, Dimming, Feature, Role};
+use super::device::{DeviceSpec, Dimming, Role};
 use super::interface::Effect;
 use super::output::{Output, Waiter};
 use crate::{
     Action, Bias, DeviceName, Failure, InvalidCommand, KeyPart, Level, LineMode, Number,
-    OutputRules, token_of_client,
+    OutputRules,
 };
 
 /// A pigpio client may blink an output. The level is published only after this long without a
@@ -295,27 +294,6 @@ impl Controller {
             self.add(now, name, DeviceSpec::new(name, role, Dimming::Unsupported));
         }
         Ok(())
-    }
-
-    /// Lists the outputs that will come on again only because of one access token's commands, each
-    /// with the name of that token.
-    pub fn returns_of_tokens(&self) -> BTreeMap<String, String> {
-        let mut returns = BTreeMap::new();
-        for (name, output) in self.devices.outputs_with(Feature::OwnReturn) {
-            if let Some(client) = output.own_return_client()
-                && let Some(token) = token_of_client(&client)
-            {
-                returns.insert(name.clone(), token.to_owned());
-            }
-        }
-        returns
-    }
-
-    /// Lets an output stay off after its `off for`.
-    pub fn cancel_return(&mut self, name: &str) {
-        if let Some(output) = self.devices.output_mut(name) {
-            output.cancel_return();
-        }
     }
 
     /// Tells whether this is an output with a limit, `off for` or `off keep`.
