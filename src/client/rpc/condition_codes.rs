@@ -166,8 +166,7 @@ codes! {
             "check `ip address`. Solder starts serving as soon as the board has the address",
         DISCOVERY_IGNORED = "discovery-ignored":
             "to keep this data, remove the `discovery` setting. To discard it and join, run `sudo \
-             solder join --fresh`. If Solder does not run as a service, start it with another \
-             --data-dir instead. To let other boards join this board, run `solder invite` here",
+             solder join --fresh`. To let other boards join this board, run `solder invite` here",
         OTHER_CLUSTER_NEARBY = "other-cluster-nearby":
             "to join that cluster, run `solder invite` on a member, and start this board with \
              --discovery and the printed mdns:///join/... URL. This board then discards its own \

@@ -4,7 +4,7 @@
 //!
 //! The new data is built and synced inside `DIR`, and a [`ContentSwap`] installs it.
 //!
-//! This runs as root while the service is stopped. The service's user controls `DIR`, and could
+//! This runs as root while the server is stopped. The service's user controls `DIR`, and could
 //! leave a link to `/etc/shadow` there to receive a readable copy. So a link is followed only to
 //! files that this user owns anyway.
 //!
@@ -184,12 +184,13 @@ fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> CliResult<T>) -> CliRes
 }
 
 /// Returns the real path of the data directory, and creates the directory if it is missing.
-fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
+pub(crate) fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
     // A trailing slash would hide a link.
     let dir: PathBuf = dir.components().collect();
     check_links(&dir)?;
 
     if if_exists(fs::symlink_metadata(&dir))?.is_none() {
+        fs::create_dir_all(dir.parent().unwrap_or(&dir))?;
         create_private_dir(&dir)?;
         hand_over(&dir, Some(owner))?;
         sync_directory(dir.parent().unwrap_or(&dir))?;
@@ -284,12 +285,14 @@ fn carry_record(dir: &Path, new: &Path) -> CliResult {
     inspect(dir, BoardName::read).map_or(Ok(()), |name| name.save(new).map_err(failed))
 }
 
-/// Copies the data in `dir` to `new`. The copy shares no file with the original.
-pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
+/// Copies the data in `dir` to `new`, except for the entries that are `left_out`. The copy shares no
+/// file with the original.
+pub(crate) fn copy_data(dir: &Path, new: &Path, left_out: &[&str]) -> io::Result<()> {
     let copier = Copier::new(dir)?;
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
-        if swap::is_swapped(dir, &name.to_string_lossy()) {
+        let text = name.to_string_lossy();
+        if swap::is_swapped(dir, &text) && !left_out.contains(&&*text) {
             copier.copy(&dir.join(&name), &new.join(&name))?;
         }
     }

@@ -21,7 +21,7 @@ pub struct Backup {
     pub file: BackupFile,
     pub contents: SnapshotExtract,
     pub cluster: ClusterSummary,
-    /// Empty unless the backup was saved with `--full` or `--with-authority`.
+    /// Empty unless the backup is a full backup, or has a `FILE.authority`.
     pub tokens: InheritedTokens,
 }
 
@@ -90,7 +90,7 @@ impl Backup {
             .is_some_and(|own| self.cluster.identity().contains(&own))
     }
 
-    /// Whether the file is from `solder backup --full`.
+    /// Whether the file is a full backup.
     pub fn is_full(&self) -> bool {
         let BackupFile::Solder { path, .. } = &self.file else { return false };
         board_part::open_envelope(path).is_some()

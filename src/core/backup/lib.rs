@@ -11,7 +11,7 @@
 //! | Asking the other boards | `survey` |
 //! | Starting a new cluster | `restore`, `recover`, `revision`, `tokens` |
 //! | Joining another cluster | `join` |
-//! | Changing this board, and undoing that | `data_dir`, `service` |
+//! | Changing this board, and undoing that | `server`, `data_dir`, `rollback` |
 //! | What extensions add | `part` |
 
 pub mod board_part;
@@ -25,9 +25,10 @@ mod part;
 pub mod recover;
 pub mod restore;
 pub mod revision;
+pub mod rollback;
 pub mod rotation;
 pub mod save;
-pub mod service;
+pub mod server;
 pub mod survey;
 pub mod tokens;
 pub mod warning;

@@ -1,8 +1,9 @@
 //! Writes the file of a backup.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::io::{self, IsTerminal as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use solder_base::system::{if_exists, rename_durably, with_suffix};
@@ -10,6 +11,9 @@ use solder_process::{CliError, CliResult, ErrorCode, go};
 
 use crate::board_part::BoardPart;
 use crate::file::Backup;
+
+/// Describes standard output in errors.
+pub const STDOUT: &str = "standard output";
 
 /// The file gets its name only when it is complete, synced and verified.
 pub fn write_full_backup(
@@ -82,6 +86,44 @@ pub fn check_replaceable(file: &Path) -> CliResult {
         ))),
         Ok(_) | Err(_) => Ok(()),
     }
+}
+
+/// Returns standard output, for a snapshot. `Stdout` would buffer by lines, and cannot be synced.
+pub fn open_stdout() -> CliResult<File> {
+    if io::stdout().is_terminal() {
+        return Err(CliError::usage(
+            "a snapshot is binary data, and standard output is a terminal. Redirect the output, or \
+             pass a file name",
+        ));
+    }
+    let output = io::stdout().as_fd().try_clone_to_owned();
+    output.map(File::from).map_err(|error| write_error(Path::new(STDOUT), &error))
+}
+
+/// A file system may report a full disk only at the sync. A pipe cannot be synced.
+pub fn sync_stdout(output: &File) -> CliResult {
+    let sync = || if output.metadata()?.is_file() { output.sync_all() } else { Ok(()) };
+    sync().map_err(|error| write_error(Path::new(STDOUT), &error))
+}
+
+/// Like `write_full_backup`, to standard output. A reader cannot mistake a part for the whole,
+/// because a backup ends with a checksum.
+pub fn stream_full_backup(
+    part: &BoardPart,
+    write_store: impl FnOnce(&File) -> CliResult,
+) -> CliResult {
+    let output = open_stdout()?;
+    let write_part = || {
+        // The shell has created the file, with the user's umask.
+        if output.metadata()?.is_file() {
+            let _ = output.set_permissions(Permissions::from_mode(0o600));
+            check_private(&output)?;
+        }
+        part.write(&mut &output)
+    };
+    write_part().map_err(|error| write_error(Path::new(STDOUT), &error))?;
+    write_store(&output)?;
+    sync_stdout(&output)
 }
 
 pub fn write_error(path: &Path, error: &io::Error) -> CliError {

@@ -48,7 +48,7 @@ use solder_process::{
 use self::commands::client;
 pub use self::commands::cluster::snapshot::reject_stdin;
 pub use self::commands::cluster::status::status_totals;
-use self::commands::cluster::{discovery, join, login, restore, snapshot};
+use self::commands::cluster::{backup, discovery, join, login, restore};
 pub use self::commands::keys::put::read_value;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 pub use self::commands::server::check_config::print_new_warnings;
@@ -83,31 +83,33 @@ enum Command {
     Serve(ServerFlags),
     /// Join a cluster using an invite URL, or replace a dead SD card
     ///
-    /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd
-    /// service on this board.
+    /// Create the URL with 'solder invite' on a board in the cluster.
     ///
     /// The command saves the URL in the config file, restarts the service, and exits when the board
     /// is a member. Until then, 'systemctl status solder' shows what the board is waiting for, and
     /// clients get status 503. On a running member of the URL's cluster, the command does nothing.
+    ///
+    /// Without the service, stop the server first. It joins when you start it again.
     #[command(after_help = help::AFTER_A_LOSS)]
     Join(join::JoinArgs),
-    /// Back up the store, or with --full the whole board
+    /// Back up this board
     ///
-    /// Run 'sudo solder backup --full FILE' on each board. Only a full backup has what a new SD card
-    /// needs to become this board, such as its devices.
+    /// Run 'sudo solder backup FILE' on each board. This saves a full backup: the store, the access
+    /// tokens, the CA key (on a voter), and the board's config files, limits, templates, programs,
+    /// services and enabled units. If the server is stopped or has no quorum, the backup has this
+    /// board's copy of the store.
     ///
-    /// Without --full, this is like 'solder snapshot save', but uses the first endpoint that works.
-    /// 'solder backup -' writes the snapshot to standard output.
-    #[command(mut_arg("file", |file| file.required(true)))]
+    /// On another machine, with a saved login, or without access to the board's files, the command
+    /// saves only the store, and says what is missing.
     #[command(after_help = help::AFTER_A_LOSS)]
-    Backup(snapshot::full::BackupArgs),
+    Backup(backup::BackupArgs),
     /// Start a new cluster from a backup, if all boards are lost
     ///
     /// On a member, this rolls back to the backup, and the other boards must then join again. On a
     /// new SD card, the command stops if the backup's cluster still has a quorum.
     ///
-    /// The board's current data is moved to a backup. Solder must run as a systemd service on this
-    /// board.
+    /// The board's current data is moved to a backup. Without the systemd service, stop the server
+    /// first, and start it again afterwards.
     ///
     /// A full backup also restores the CA key, and the board's name, files, services and units. A
     /// board that is set up under another name keeps its own. If the power fails while the files
@@ -128,11 +130,14 @@ enum Command {
     /// the board has either the old or the new data. If it has the old data, run the command again.
     #[command(after_help = help::AFTER_A_LOSS)]
     Restore(restore::RestoreArgs),
-    /// Recover from a lost quorum using only this board
+    /// Continue with this board's data, after a lost quorum or damage
     ///
-    /// Use this as a last resort, when the other boards are permanently lost. Writes that only the
-    /// other boards have received are lost. The old data directory is kept as a backup. Solder must
-    /// run as a systemd service on this board.
+    /// Use this if the other boards are permanently lost, or if no board has an intact copy. The
+    /// command examines the board, lists what would be lost, and asks you. The board then starts a
+    /// new cluster with everything that is readable. Writes that only the other boards have
+    /// received are lost. The old data directory is kept as a backup.
+    ///
+    /// Without the systemd service, stop the server first, and start it again afterwards.
     ///
     /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
     /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
@@ -185,7 +190,7 @@ enum Command {
     /// Bootstrap a new cluster with a discovery URL.
     #[command(subcommand)]
     Discovery(discovery::DiscoveryCommand),
-    /// Inspect, verify or repair the write-ahead log (WAL).
+    /// Inspect or verify the write-ahead log (WAL).
     #[command(subcommand)]
     Wal(wal::WalCommand),
     #[command(flatten)]
@@ -305,7 +310,7 @@ fn run(command: Command, dialect: Dialect, context: Context) -> CliResult {
             serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon)
         }
         Command::Join(args) => join::run(args, printer),
-        Command::Backup(backup) => snapshot::full::run(backup, context.globals, printer),
+        Command::Backup(args) => backup::run(args, context.globals, printer),
         Command::Restore(args) => restore::run(&args, printer),
         Command::Recover(args) => restore::recover::run(&args, printer),
         Command::Login(login_args) => login::run(login_args, &context.globals, printer),

@@ -5,6 +5,7 @@
 //! that only the missing boards have, and a restore loses all writes since the backup. Both start a
 //! new cluster, and so split a cluster that still runs.
 
+use std::fmt::Display;
 use std::path::Path;
 
 /// The SD card of the board that needs advice.
@@ -40,51 +41,87 @@ pub enum Responders<'a> {
     None,
 }
 
-/// Displays as an instruction in lower case.
+/// How a board runs Solder, which decides how an operator types a command there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setup<'a> {
+    Service,
+    /// A plain process, with this data directory.
+    Process(&'a Path),
+}
+
+impl<'a> Setup<'a> {
+    pub fn of(is_service: bool, data_dir: &'a Path) -> Setup<'a> {
+        if is_service { Setup::Service } else { Setup::Process(data_dir) }
+    }
+
+    /// The likely setup of the other boards, whose data directories are unknown.
+    pub fn elsewhere(self) -> Setup<'static> {
+        Setup::of(self == Setup::Service, Path::new("DIR"))
+    }
+
+    /// The command line with these arguments.
+    pub fn command_line(self, args: impl Display) -> String {
+        let Setup::Process(dir) = self else { return format!("sudo solder {args}") };
+        let dir = dir.to_string_lossy();
+        format!("solder {args} --data-dir {}", shlex::try_quote(&dir).unwrap_or_default())
+    }
+
+    /// A command that replaces the board's data, as part of a sentence.
+    pub fn command(self, args: impl Display) -> String {
+        let condition = if self == Setup::Service { "" } else { " (with the server stopped)" };
+        format!("`{}`{condition}", self.command_line(args))
+    }
+}
+
+/// Displays as the [`advice`](Remedy::advice) for the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.advice(Setup::Service))]
 pub enum Remedy<'a> {
     /// The board catches up automatically.
-    #[display("run `solder status` to see what to do")]
     Stay,
-    #[display("run `solder invite` on {via}, then {command}")]
-    Rejoin { via: &'a str, command: JoinCommand<'a> },
-    #[display(
-        "run `solder member add` on {via}, then start Solder with only past/ and services.toml in \
-         the data directory"
-    )]
-    RejoinStatic { via: &'a str },
-    #[display(
-        "run `sudo solder recover` on {on} (without the service, start it once with \
-         --force-new-cluster)"
-    )]
-    Recover { on: &'a str },
-    #[display("restore a backup with `sudo solder restore FILE`")]
+    Rejoin {
+        via: &'a str,
+        command: JoinCommand<'a>,
+    },
+    RejoinStatic {
+        via: &'a str,
+        command: JoinCommand<'a>,
+    },
+    Recover {
+        on: &'a str,
+    },
     Restore,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinCommand<'a> {
-    #[display("`sudo solder join --fresh`")]
     Fresh,
     /// Only a full backup brings a board's devices back.
-    #[display("`sudo solder join --from-backup {}`", _0.display())]
     FromBackup(&'a Path),
-    #[display("`sudo solder join --replace NAME`")]
     Replace,
-    #[display(
-        "`sudo solder join --from-backup FILE` on a new SD card (with that board's full backup), \
-         or `sudo solder join --fresh` on an old card"
-    )]
     DependsOnCard,
 }
 
-/// `Remedy::Recover` for a board that the sentence has already named.
-pub const RECOVER: &str =
-    "run `sudo solder recover` (without the service, start it once with --force-new-cluster)";
-
-/// How to empty a board's data directory. Its limits and services are in the two exceptions.
-pub const EMPTY_DATA_DIR: &str =
-    "move the contents of its data directory to a backup, except for past/ and services.toml";
+impl JoinCommand<'_> {
+    /// `is_static`: the cluster has a static member list.
+    pub fn advice(self, setup: Setup<'_>, is_static: bool) -> String {
+        match self {
+            JoinCommand::Fresh | JoinCommand::Replace if is_static => {
+                setup.command("join --fresh --static")
+            }
+            JoinCommand::Fresh => setup.command("join --fresh"),
+            JoinCommand::Replace => setup.command("join --replace NAME"),
+            JoinCommand::FromBackup(file) => {
+                setup.command(format_args!("join --from-backup {}", file.display()))
+            }
+            JoinCommand::DependsOnCard => format!(
+                "{} on a new SD card (with that board's full backup), or {} on an old card",
+                JoinCommand::FromBackup(Path::new("FILE")).advice(setup, is_static),
+                JoinCommand::Fresh.advice(setup, is_static)
+            ),
+        }
+    }
+}
 
 pub const THIS_BOARD: &str = "this board";
 
@@ -120,8 +157,25 @@ impl Remedy<'_> {
     /// A cluster with a static member list has no invitations.
     pub fn with_invitations(self, has_invitations: bool) -> Self {
         match self {
-            Remedy::Rejoin { via, .. } if !has_invitations => Remedy::RejoinStatic { via },
+            Remedy::Rejoin { via, command } if !has_invitations => {
+                Remedy::RejoinStatic { via, command }
+            }
             remedy => remedy,
+        }
+    }
+
+    /// An instruction in lower case. `setup` is that of the board whose data it replaces.
+    pub fn advice(self, setup: Setup<'_>) -> String {
+        match self {
+            Remedy::Stay => "run `solder status` to see what to do".to_owned(),
+            Remedy::Rejoin { via, command } => {
+                format!("run `solder invite` on {via}, then {}", command.advice(setup, false))
+            }
+            Remedy::RejoinStatic { via, command } => {
+                format!("run `solder member add` on {via}, then {}", command.advice(setup, true))
+            }
+            Remedy::Recover { on } => format!("run {} on {on}", setup.command("recover")),
+            Remedy::Restore => format!("restore a backup with {}", setup.command("restore FILE")),
         }
     }
 }

@@ -50,11 +50,8 @@ fn legacy_candidates(reader: &SettingsReader<'_>, name: &str) -> Vec<String> {
         return vec![directory.display().to_string()];
     }
 
-    // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
-    let environment = &reader.host.environment;
-    let is_service = environment.contains_key("STATE_DIRECTORY")
-        && environment.contains_key("CONFIGURATION_DIRECTORY");
-    if is_service {
+    // The service must not adopt a store that someone created in `/`.
+    if reader.host.is_service() {
         return Vec::new();
     }
 

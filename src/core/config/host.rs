@@ -61,6 +61,12 @@ impl HostInfo {
         Ok(self.current_dir.join(input::expand_home(text, home)?))
     }
 
+    /// Whether this is the environment of the systemd service, whose unit sets both directories.
+    pub(crate) fn is_service(&self) -> bool {
+        self.environment.contains_key("STATE_DIRECTORY")
+            && self.environment.contains_key("CONFIGURATION_DIRECTORY")
+    }
+
     /// Returns the first directory in one of systemd's variables, which are colon-separated lists.
     pub(crate) fn systemd_directory(&self, variable: &str) -> Option<&Path> {
         let first = self.environment.get(variable)?.split(':').next()?;

@@ -89,7 +89,7 @@ pub use settings::{
     IntegrationSettings, ListenUrl, PeerSettings, ResourceLimits, Settings, StoreSettings,
 };
 use sources::ConfigFile;
-pub use sources::{ProgramSettings, Sources};
+pub use sources::{JOIN_KEYS, ProgramSettings, Sources};
 pub use suggest::Hint;
 pub use writers::writable_program_warning;
 

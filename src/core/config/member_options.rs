@@ -45,6 +45,7 @@ pub fn member_options(settings: &Settings) -> board::Options {
             is_force_persistent: settings.cluster.force_new_cluster_source.is_some(),
             device_keys: settings.sections.device_keys(),
             auto_repair: settings.store.auto_repair,
+            is_service: settings.is_service,
             ..board::RecoveryOptions::default()
         },
         membership: membership_options(settings),

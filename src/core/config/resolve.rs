@@ -72,6 +72,7 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
         dialect: reader.raw.dialect,
         name,
         is_default_name: !reader.is_explicit("name"),
+        is_service: reader.host.is_service(),
         data_dir,
         clients,
         peers,

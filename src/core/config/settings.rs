@@ -29,6 +29,8 @@ pub struct Settings {
     /// True if the name is a default. The cluster may then choose another name if this one is
     /// taken.
     pub is_default_name: bool,
+    /// False for a plain process, which commands cannot stop or start.
+    pub is_service: bool,
     pub data_dir: PathBuf,
     pub clients: ClientSettings,
     pub peers: PeerSettings,

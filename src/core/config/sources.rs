@@ -24,6 +24,9 @@ use crate::{
     resolve,
 };
 
+/// The settings that join or start a cluster. They must not act a second time after a restore.
+pub const JOIN_KEYS: [&str; 3] = ["discovery", "replace", "force-new-cluster"];
+
 /// Everything that a server was configured with. The serialized form must stay compatible: after an
 /// upgrade, the new version reads what the old version has written.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,16 +93,68 @@ impl Sources {
             None => read_files(flags, host)?,
         };
 
+        let started_files = earlier.and_then(|earlier| earlier.started_files.clone());
+        Ok(Sources { started_files, ..Sources::new(flags, host, config_path, files) })
+    }
+
+    /// Reads the sources of a stopped server. `flags` override what the server has `remembered`,
+    /// which overrides the variables of `host`. The config file need not exist, because a restore
+    /// may create it.
+    pub fn of_stopped_server(
+        flags: &Flags,
+        host: &HostInfo,
+        remembered: Option<Sources>,
+    ) -> Result<Sources, ConfigError> {
+        let (mut flags, mut host) = (flags.clone(), host.clone());
+        if let Some(remembered) = remembered {
+            let given = std::mem::replace(&mut flags, remembered.flags(host.sections));
+            flags.values.extend(given.values);
+            host.environment.extend(remembered.environment);
+            host.current_dir = remembered.current_dir;
+        }
+
+        let config_path = raw::config_path(&flags, &host)?;
+        let files = config_path.clone().map(|path| read_with_drop_ins(path, MainFile::Optional));
+        Ok(Sources::new(&flags, &host, config_path, files.transpose()?.unwrap_or_default()))
+    }
+
+    fn new(
+        flags: &Flags,
+        host: &HostInfo,
+        config_path: Option<PathBuf>,
+        files: Vec<ConfigFile>,
+    ) -> Sources {
         let values = flags.values.iter().map(|(name, text)| (name.to_string(), text.clone()));
-        Ok(Sources {
+        Sources {
             dialect: flags.dialect,
             flags: values.collect(),
             environment: host.environment.clone(),
             current_dir: host.current_dir.clone(),
             config_path,
             files,
-            started_files: earlier.and_then(|earlier| earlier.started_files.clone()),
-        })
+            started_files: None,
+        }
+    }
+
+    /// What a server remembers for [`Sources::of_stopped_server`]: the flags and variables of its
+    /// settings, except for the [`JOIN_KEYS`]. Its config files are always read from the disk.
+    pub fn to_remember(&self, sections: Sections) -> Sources {
+        let mut sources = Sources { files: Vec::new(), started_files: None, ..self.clone() };
+        let keys: Vec<_> = sections.key_names().filter(|key| !JOIN_KEYS.contains(key)).collect();
+        sources.flags.retain(|name, _| keys.contains(&name.as_str()));
+
+        // The other variables are for clients, and may hold a password.
+        let variables: Vec<_> = keys.into_iter().map(Key::env_name).collect();
+        sources.environment.retain(|name, _| match name.split_once('_') {
+            Some(("SOLDER" | "ETCD", key)) => variables.contains(&format!("SOLDER_{key}")),
+            _ => true,
+        });
+        sources
+    }
+
+    /// Overrides a setting, as its flag would.
+    pub fn set_flag(&mut self, name: &str, value: &str) {
+        self.flags.insert(name.to_owned(), value.to_owned());
     }
 
     /// Reads the files again for a reload, with the same flags and environment. Validates them like

@@ -64,6 +64,7 @@ use smol::{LocalExecutor, Task};
 use solder_base::blocking::unblock;
 use solder_base::logging;
 use solder_base::signal::PollOnWake;
+use solder_base::system::local_server;
 use solder_client::rpc::Condition;
 use solder_cluster::board;
 use solder_cluster::join::FounderState;
@@ -168,6 +169,8 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     https::check_provided_files(settings)?;
     // While this value lives, commands on this board find the server without --endpoints.
     let _published = sockets.publish_addresses();
+    let _announced = (!settings.is_service)
+        .then(|| local_server::announce_process(&settings.clients.listen_client));
     notify::extend_startup(START_TIMEOUT);
 
     // Bootstrap or join. This can block for as long as the other boards are unreachable.
@@ -175,7 +178,12 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let waiting = WaitingServer::new(&sockets, settings, components);
     let executor = Rc::new(LocalExecutor::new());
     let (opened, outcome) = match open_member(settings, &waiting, &executor) {
-        Ok(opened) => opened,
+        Ok(opened) => {
+            if let Some(running) = &config.reloadable {
+                remember_settings(settings, running.sources());
+            }
+            opened
+        }
         Err(error) => (failed_storage::open(settings, error)?, StartupOutcome::default()),
     };
     let StartupOutcome { peers, peer_addresses, founding, early_cert, warnings, has_other_url } =
@@ -221,6 +229,20 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     async_io::block_on(executor.run(advertising.cancel()));
     drop(tasks);
     exit.map_err(ServeError::from)
+}
+
+/// Lets `backup`, `join`, `recover` and `restore` find the settings of a plain process in its data
+/// directory. systemd knows those of the service.
+fn remember_settings(settings: &Settings, sources: &Sources) {
+    let file = board::record::SETTINGS.file(&settings.data_dir);
+    let wanted = (!settings.is_service).then(|| sources.to_remember(settings.sections));
+    if file.load_if_intact() == wanted {
+        return;
+    }
+
+    if let Err(error) = wanted.map_or_else(|| file.remove(), |sources| file.store(&sources)) {
+        log::warn!("{error}. Pass --config-file to `solder backup`, `recover` and `restore`");
+    }
 }
 
 /// What opening a member yields besides the member. It is empty if the storage has failed.

@@ -27,7 +27,7 @@ pub enum WalError {
     /// Data that was already synced is corrupt or missing.
     #[error(
         "{0}. At startup, Solder can repair this from its database or from other voters. If a \
-         single board does not start, run `solder wal salvage DIR`"
+         single board does not start, run `sudo solder recover`"
     )]
     Damaged(WalDamage),
 

@@ -74,7 +74,7 @@ mod survey;
 mod trailer;
 
 pub use batch::BatchHeader;
-pub use damage::{CheckStatus, DiscardedEntries, Salvage, SalvagePlan, WalCheck, peek_correction};
+pub use damage::{CheckStatus, DiscardedEntries, WalCheck, peek_correction};
 pub use directory::{PendingSegment, WalDirectory};
 pub use disk::{Disk, Slot};
 pub use error::{DiskOperation, WalDamage, WalError};

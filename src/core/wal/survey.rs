@@ -1,4 +1,4 @@
-//! Reads a WAL from its oldest batch to its end, without changing it. Recovery, `peek` and salvage
+//! Reads a WAL from its oldest batch to its end, without changing it. Recovery, `peek` and `DiscardedEntries`
 //! all start from this *survey*.
 //!
 //! The records pass through a `Coverage` on their way to `replay`. If the WAL is intact, or only

@@ -135,7 +135,7 @@ export function adminPanel() {
     el("header", {}, el("h2", {}, "Backup")),
     el("p", {}, "A backup protects your data against mistakes and the loss of all boards."),
     buttonRow(el("a", { class: "button", href: "/page/backup", download: "" }, icon("save"), "Download a backup")),
-    mutedLine(prose("It has no device definitions or access tokens. To save everything, run `sudo solder backup --full FILE` on each board.")),
+    mutedLine(prose("It has no device definitions or access tokens. To save everything, run `sudo solder backup FILE` on each board.")),
   ];
   const element = el("div", { class: "halves", hidden: true }, tokens, el("section", {}, backup));
   const reload = async () => {

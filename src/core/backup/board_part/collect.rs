@@ -12,6 +12,7 @@ use super::entry::{Entry, EntryKind, is_writable_by};
 use super::install::REPLACED_DIR;
 use super::units::{self, list, name};
 use super::{BoardPart, JobParser, LocalBoard, NotSaved, SavedRecord, join_settings, references};
+use crate::server::Server;
 
 /// The limits keep a board part within the memory of a small board.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
@@ -64,10 +65,15 @@ impl BoardPart {
         };
 
         // The most important files come first, in case a limit is reached.
-        collector.read_jobs(parse_job)?;
+        if board.is_service() {
+            collector.read_jobs(parse_job)?;
+        }
         collector.add_config_files()?;
         let units = if board.is_system_service() { collector.add_units()? } else { Vec::new() };
-        collector.add_config_dir()?;
+        // The config file of a plain process may be anywhere, such as directly in /etc.
+        if board.is_service() {
+            collector.add_config_dir()?;
+        }
         while let Some(path) = collector.referenced.pop_first() {
             collector.add(&path);
         }
@@ -78,6 +84,11 @@ impl BoardPart {
             hostname: host_name(),
             has_static_members: board.has_static_members(),
             config_dir: board.config_dir.clone(),
+            config_file: board
+                .sources
+                .config_path()
+                .filter(|_| !board.is_service())
+                .map(PathBuf::from),
             entries: collector.entries.into_values().collect(),
             rendered,
             units,
@@ -122,6 +133,16 @@ impl Collector<'_> {
     /// Fails if a file cannot be saved, because a device would lose its safety settings.
     fn add_config_files(&mut self) -> CliResult {
         let sources = &self.board.sources;
+        if let Server::Process(process) = &self.board.server {
+            match sources.config_path() {
+                Some(path) if !path.exists() => self.omit(path, "it does not exist"),
+                None if process.remembered.is_none() => {
+                    self.omit(Path::new("the config file"), "if there is one, pass --config-file");
+                }
+                _ => {}
+            }
+        }
+
         for path in sources.paths() {
             match self.try_add(path) {
                 Ok(real) => self.set_settings(&real, sources.content(path).unwrap_or_default()),

@@ -1,11 +1,11 @@
-//! Applies a `PartPlan` while the service is stopped.
+//! Applies a `PartPlan` while the server is stopped.
 //!
 //! ```text
 //!   write_files --> write_record --> release --> the caller starts the service --> finish
 //! ```
 //!
 //! The files and the data cannot change in one step, and outputs must never run with half of their
-//! settings and limits. So `Unit::unfinished_restore` keeps the service from starting until
+//! settings and limits. So `Server::unfinished_restore` keeps the server from starting until
 //! `release`. After a power cut, the same command finds the remaining differences.
 
 use std::fs::{self, DirBuilder};
@@ -13,9 +13,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use solder_base::system::{Owner, create_private, if_exists, sync_directory};
+use solder_base::system::{Owner, act_as_owner, create_private, if_exists, sync_directory};
 use solder_base::types::crash_point;
-use solder_cluster::board::swap;
+use solder_cluster::board::{record, swap};
 use solder_process::systemd::{UNITS_DIR, Unit, systemctl};
 use solder_process::{CliError, CliResult, progress};
 
@@ -23,6 +23,8 @@ use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;
 use super::units::{BACKUP_TIMER, missing_backup_dir};
 use super::{PartPlan, PartReport, Stage};
+use crate::data_dir;
+use crate::server::Server;
 use crate::warning::Warning;
 
 /// In the config directory, `replaced.old-DATE` keeps the previous files under their full paths.
@@ -44,8 +46,8 @@ impl<'a> Installation<'a> {
         Installation { plan, begun: 0, enabled_units: Vec::new(), old_files: None, was_unfinished }
     }
 
-    /// Writes the files and enables the units. Returns the service with its new drop-ins.
-    pub fn write_files(&mut self) -> CliResult<Unit> {
+    /// Writes the files and enables the units. Returns the server, which may have new drop-ins.
+    pub fn write_files(&mut self) -> CliResult<Server> {
         self.hold()?;
         self.keep_old_files()?;
 
@@ -60,6 +62,9 @@ impl<'a> Installation<'a> {
             crash_point("board-file-written");
         }
 
+        if let Server::Process(process) = &self.plan.board.server {
+            return Ok(Server::Process(process.clone()));
+        }
         for unit in &self.plan.units_to_enable {
             systemctl(&["enable", "--no-reload", unit])?;
             self.enabled_units.push(unit.clone());
@@ -69,7 +74,8 @@ impl<'a> Installation<'a> {
             rustix::fs::syncfs(fs::File::open(UNITS_DIR)?)?;
         }
         systemctl(&["daemon-reload"])?;
-        Unit::find().ok_or_else(|| CliError::other("systemd no longer finds solder.service"))
+        let unit = Unit::find().map(Server::Service);
+        unit.ok_or_else(|| CliError::other("systemd no longer finds solder.service"))
     }
 
     fn keep_old_files(&mut self) -> CliResult {
@@ -95,27 +101,36 @@ impl<'a> Installation<'a> {
         })?
     }
 
-    /// Keeps the service from starting, unless only the data changes.
+    /// Keeps the server from starting, unless only the data changes.
     pub(crate) fn hold(&self) -> CliResult {
         if self.plan.is_empty() {
             return Ok(());
         }
 
-        let board = self.plan.board;
-        create_private(&board.marker)
-            .and_then(|_| sync_directory(&board.config_dir))
-            .map_err(|error| CliError::file(&board.marker, &error))
+        self.change_marker(|marker| create_private(marker).map(drop))
     }
 
     pub fn release(&self) -> CliResult {
-        let board = self.plan.board;
-        if !board.marker.exists() {
+        if !self.plan.board.marker.exists() {
             return Ok(());
         }
+        self.change_marker(|marker| fs::remove_file(marker))
+    }
 
-        fs::remove_file(&board.marker)
-            .and_then(|()| sync_directory(&board.config_dir))
-            .map_err(|error| CliError::file(&board.marker, &error))
+    fn change_marker(&self, change: fn(&Path) -> io::Result<()>) -> CliResult {
+        let board = self.plan.board;
+        let change_durably = || {
+            // The marker of a plain process is in its data directory, which may be new.
+            let mut _owner = None;
+            if !board.is_service() {
+                let dir = data_dir::resolve(&board.settings.data_dir, board.owner)?;
+                _owner = Some(act_as_owner(&dir)?);
+                record::create_dir(&dir)?;
+            }
+            change(&board.marker)?;
+            sync_directory(board.marker.parent().unwrap_or(&board.marker))
+        };
+        change_durably().map_err(|error| CliError::file(&board.marker, &error))
     }
 
     /// Starts the units. The board is restored even if a unit fails.
@@ -158,7 +173,9 @@ impl<'a> Installation<'a> {
                 FileChange::Remove(old) => apply(None, Some(old), service)?,
             }
         }
-        systemctl(&["daemon-reload"])?;
+        if self.plan.board.is_service() {
+            systemctl(&["daemon-reload"])?;
+        }
 
         if let Some(dir) = &self.old_files {
             if_exists(fs::remove_dir_all(dir)).map_err(|error| CliError::file(dir, &error))?;

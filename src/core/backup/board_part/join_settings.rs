@@ -4,9 +4,8 @@
 //! `solder join`. `replace` and `force-new-cluster` would act a second time.
 
 use solder_base::input;
+use solder_config::JOIN_KEYS;
 use solder_process::systemd::environment;
-
-const KEYS: [&str; 3] = ["discovery", "replace", "force-new-cluster"];
 
 /// Removes these settings from a config file, an environment file or a unit's drop-in. Any other
 /// file stays the same, byte for byte.
@@ -44,7 +43,7 @@ fn strip_line(line: &str) -> &str {
     let key = input::unquote(key).to_ascii_lowercase().replace('_', "-");
     let variable = key.strip_prefix("solder-").or(key.strip_prefix("etcd-"));
     let has_more_lines = ["'''", "\"\"\"", ">", "|"].contains(&value.trim());
-    if !KEYS.contains(&variable.unwrap_or(&key)) || has_more_lines {
+    if !JOIN_KEYS.contains(&variable.unwrap_or(&key)) || has_more_lines {
         return line;
     }
 

@@ -1,4 +1,4 @@
-//! The service on this board, as a backup or a restore finds it.
+//! The server on this board, as a backup or a restore finds it.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +9,15 @@ use solder_cluster::board;
 use solder_cluster::board::record::BoardName;
 use solder_config::{Item, Sections, Settings, Sources};
 use solder_peer::TlsIdentity;
-use solder_process::systemd::Unit;
 use solder_process::systemd::config_copy::ConfigCopy;
 use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::{BoardPart, join_settings};
+use crate::server::{Process, Server};
 use crate::{Parts, data_dir, part};
 
 pub struct LocalBoard {
+    pub server: Server,
     pub settings: Settings,
     pub parts: Parts,
     /// The user of the server.
@@ -24,41 +25,81 @@ pub struct LocalBoard {
     /// If this is set, `sources` and `settings` are the last configuration that was valid.
     pub config_error: Option<CliError>,
     pub(super) sources: Sources,
+    /// For a plain process, the directory of its config file, or else its data directory.
     pub(super) config_dir: PathBuf,
-    /// See `Unit::unfinished_restore`.
+    /// The place of the config file comes from a backup, so a file there may be another server's.
+    pub(super) is_config_adopted: bool,
+    /// See `Server::unfinished_restore`.
     pub(super) marker: PathBuf,
 }
 
 impl LocalBoard {
     /// Changes nothing. `command` is the one to repeat with sudo.
     pub fn find(
-        unit: &Unit,
+        server: Server,
         sections: Sections,
         parts: Parts,
         command: &str,
     ) -> CliResult<LocalBoard> {
-        let config_dir = unit.config_dir();
-        if access(&config_dir, Access::WRITE_OK) == Err(Errno::ACCESS) {
+        let service_dir = server.unit().map(|unit| unit.config_dir());
+        if service_dir
+            .as_ref()
+            .is_some_and(|dir| access(dir, Access::WRITE_OK) == Err(Errno::ACCESS))
+        {
             let message = format!("only root can do this. Run `sudo solder {command}`");
             return Err(CliError::other(message).with_code(ErrorCode::PermissionDenied));
         }
 
-        let (sources, config_error) = match unit.settings(sections).map_err(CliError::from) {
-            Ok(_) => (unit.sources(sections)?, None),
-            Err(error) => match ConfigCopy::previous() {
+        let (sources, config_error) = match server.settings(sections) {
+            Ok(_) => (server.sources(sections)?, None),
+            Err(error) => match server.unit().and_then(|_| ConfigCopy::previous()) {
                 Some(copy) => (copy.sources, Some(error)),
                 None => return Err(error),
             },
         };
         let settings = sources.settings(sections)?;
-        let owner = unit.require_owner(&settings.data_dir)?;
-        let marker = unit.unfinished_restore();
-        Ok(LocalBoard { settings, parts, owner, config_error, sources, config_dir, marker })
+        let dir = &settings.data_dir;
+        let own_dir = sources.config_path().and_then(Path::parent).unwrap_or(dir);
+        Ok(LocalBoard {
+            owner: server.owner(dir)?,
+            marker: server.unfinished_restore(dir),
+            config_dir: service_dir.unwrap_or(own_dir.to_owned()),
+            is_config_adopted: false,
+            server,
+            settings,
+            parts,
+            config_error,
+            sources,
+        })
+    }
+
+    /// Gives a plain process the flags and the place of the config file from the full backup `file`,
+    /// unless it has its own, or is set up as another board.
+    pub fn with_settings_from(self, file: &Path) -> CliResult<LocalBoard> {
+        let Server::Process(process) = &self.server else { return Ok(self) };
+        let Some(part) = BoardPart::read(file)?.filter(|part| self.other_name(part).is_none())
+        else {
+            return Ok(self);
+        };
+
+        let Process { mut flags, remembered } = (**process).clone();
+        let is_config_adopted = self.sources.config_path().is_none();
+        if is_config_adopted {
+            flags.config_file = part.saved_config_file();
+        }
+        let remembered = remembered.or_else(|| part.record.remembered_settings());
+        let server = Server::Process(Box::new(Process { flags, remembered }));
+        let board = LocalBoard::find(server, self.settings.sections, self.parts, "")?;
+        Ok(LocalBoard { is_config_adopted, ..board })
+    }
+
+    pub(super) fn is_service(&self) -> bool {
+        self.server.unit().is_some()
     }
 
     /// Whether the service is installed for the system, and so has files elsewhere in `/etc`.
     pub(super) fn is_system_service(&self) -> bool {
-        self.config_dir.starts_with("/etc")
+        self.is_service() && self.config_dir.starts_with("/etc")
     }
 
     /// Whether the board uses `initial-cluster` or etcd's settings for peer TLS.

@@ -24,6 +24,7 @@ mod local_board;
 mod plan;
 mod record;
 mod references;
+mod relocation;
 mod units;
 
 use std::env;
@@ -55,6 +56,9 @@ pub struct BoardPart {
     #[serde(default)]
     pub has_static_members: bool,
     config_dir: PathBuf,
+    /// The main config file of a plain process. That of the service is `solder.toml`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    config_file: Option<PathBuf>,
     /// A directory comes before its files.
     entries: Vec<Entry>,
     /// The mode and owner of each rendered file, without its content. `solder render` keeps both,
@@ -104,11 +108,7 @@ impl BoardPart {
         check_writers(path, &file.metadata()?)?;
 
         let mut part = BoardPart::read_envelope(file, path)?;
-        for entry in part.entries.iter_mut().chain(&mut part.rendered) {
-            if let Ok(relative) = entry.path.strip_prefix(&part.config_dir) {
-                entry.path = board.config_dir.join(relative);
-            }
-        }
+        part.relocate(board)?;
         Ok(Some(part))
     }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use solder_base::system::{host_name, if_exists};
 use solder_base::types::NodeId;
 use solder_process::systemd::settings::ENVIRONMENT_FILE;
-use solder_process::{CliError, CliResult};
+use solder_process::{CliError, CliResult, ErrorCode};
 use solder_replica::snapshot::SnapshotExtract;
 
 use super::entry::{Entry, EntryKind};
@@ -61,6 +61,21 @@ impl<'a> PartPlan<'a> {
         for file in &part.rendered {
             plan.compare_rendered(file)?;
         }
+
+        let changes_files =
+            plan.changes.iter().any(|change| !matches!(change, FileChange::Create(_)));
+        if board.is_config_adopted
+            && changes_files
+            && let Some(file) = board.sources.config_path()
+        {
+            return Err(CliError::other(format!(
+                "the backup's files differ from those on this machine, which another server may \
+                 use. Nothing was changed\n\
+                 To replace them, add `--config-file {}`",
+                file.display()
+            ))
+            .with_code(ErrorCode::AlreadyExists));
+        }
         Ok(plan)
     }
 
@@ -71,9 +86,16 @@ impl<'a> PartPlan<'a> {
 
     /// Config files that the backup lacks could override its settings, or use the same GPIO lines.
     fn remove_other_settings(&mut self) -> CliResult {
-        let mut paths = list(&self.board.config_dir.join("conf.d"))?;
+        if self.part.saved_config_file().is_none() {
+            return Ok(());
+        }
+
+        let mut paths =
+            self.board.sources.drop_in_directory().map_or(Ok(Vec::new()), |dir| list(&dir))?;
         paths.retain(|path| name(path).ends_with(".toml") && !path.is_dir());
-        paths.push(self.board.config_dir.join("solder.toml"));
+        if self.board.is_service() {
+            paths.push(self.board.config_dir.join("solder.toml"));
+        }
         if self.board.is_system_service() {
             paths.push(ENVIRONMENT_FILE.into());
         }

@@ -13,9 +13,12 @@ use serde_json::{Map, Value};
 use solder_base::secret::random_secret;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::hex;
-use solder_cluster::board::record::{self, BoardName, CheckedFile, FileError, RESTORED, Scope};
+use solder_cluster::board::record::{
+    self, BoardName, CheckedFile, FileError, RESTORED, SETTINGS, Scope,
+};
 use solder_cluster::board::{self};
 use solder_cluster::member::CaBackup;
+use solder_config::Sources;
 use solder_peer::IdentityError;
 use solder_process::{CliError, CliResult, ErrorCode};
 
@@ -50,7 +53,8 @@ impl SavedRecord {
     /// Call this as the directory's owner, who may have put links there.
     pub fn read(dir: &Path, parts: Parts) -> CliResult<SavedRecord> {
         if !board::has_data(dir) {
-            let message = "this board has no data to back up yet. See `systemctl status solder`";
+            let message =
+                format!("{} has no data to back up yet. See `solder status`", dir.display());
             return Err(CliError::other(message).with_code(ErrorCode::Unavailable));
         }
 
@@ -93,7 +97,16 @@ impl SavedRecord {
 
     /// Whether the board has added services, or any file that describes a device.
     pub(super) fn has_extension_data(&self) -> bool {
-        !self.services.is_empty() || self.files.keys().any(|file| file.starts_with(record::DIR))
+        let is_for_device =
+            |file: &PathBuf| file.starts_with(record::DIR) && !SETTINGS.matches(file);
+        !self.services.is_empty() || self.files.keys().any(is_for_device)
+    }
+
+    /// The flags of a plain process.
+    pub(super) fn remembered_settings(&self) -> Option<Sources> {
+        let (path, saved) = self.files.iter().find(|(path, _)| SETTINGS.matches(path))?;
+        let body = CheckedFile::at(path.clone()).decode(saved.as_bytes()).ok()?;
+        serde_json::from_str(&body).ok()
     }
 
     pub fn has_ca(&self) -> bool {

@@ -12,7 +12,8 @@ use solder_config::Settings;
 use solder_process::systemd::{Unit, poll};
 use solder_process::{CliError, CliResult, ErrorCode};
 
-use super::{ConfigFiles, Joined, Membership, issuing_ca, membership, wait};
+use super::invitation::may_be_member;
+use super::{ConfigFiles, Joined, Membership, PendingJoin, issuing_ca, membership, wait};
 use crate::board_part::{BoardPart, Installation, LocalBoard, PartPlan, Stage};
 use crate::data_dir::{self, Replacement};
 use crate::file::Backup;
@@ -32,9 +33,9 @@ pub enum Action {
 pub fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<BoardPart> {
     let Some(part) = BoardPart::read_for(board, file)? else {
         return Err(CliError::other(format!(
-            "{} is a snapshot without a board's files. Use a file from `solder backup --full`, or \
-             run `sudo solder join --replace NAME`",
-            file.display()
+            "{} is a snapshot without a board's files. Use a full backup, or run `{}`",
+            file.display(),
+            board.server.setup(&board.settings.data_dir).command_line("join --replace NAME")
         ))
         .with_code(ErrorCode::InvalidInput));
     };
@@ -46,9 +47,6 @@ pub fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<B
              {own}, or add --fresh to turn this board into {saved}"
         ))
         .with_code(ErrorCode::Rejected));
-    }
-    if part.has_static_members {
-        return Err(static_members_error(file, &part.record.name));
     }
     Ok(part)
 }
@@ -72,26 +70,9 @@ pub fn is_other_cluster(
     Ok(is_backups_cluster(settings, backup, &hosts)? == Some(false))
 }
 
-fn static_members_error(file: &Path, name: &str) -> CliError {
-    CliError::other(format!(
-        "{name} uses a static member list, so it cannot join with an invite URL. To replace it:\n  \
-         1. Here, run `sudo solder restore --new-cluster '{}'`, then \
-         `sudo systemctl stop solder`\n  \
-         2. Delete everything in this board's data directory except services.toml and past/\n  \
-         3. On a member, run `solder member remove {name}`, then \
-         `solder member add {name} --peer-urls URL --learner`\n  \
-         4. Here, put the printed settings in the config file, and run \
-         `sudo systemctl start solder`\n  \
-         5. On a member, run `solder member promote {name}`",
-        file.display()
-    ))
-    .with_code(ErrorCode::Unsupported)
-}
-
 pub fn choose_action(
     plan: &PartPlan<'_>,
     settings: &Settings,
-    unit: &Unit,
     url: &JoinUrl,
     is_fresh: bool,
 ) -> Action {
@@ -100,6 +81,11 @@ pub fn choose_action(
     let is_complete =
         stage == Some(Stage::Finished) || (record.is_from(&settings.data_dir) && plan.is_empty());
     // Joining again would leave a second member behind.
+    let Some(unit) = plan.board.server.unit() else {
+        let has_begun =
+            stage.is_some() && may_be_member(&plan.board.server, settings.sections, url);
+        return if has_begun && !is_fresh { Action::Install } else { Action::Join };
+    };
     let has_begun =
         stage == Some(Stage::Installed) && settings.cluster.discovery.as_ref() == Some(url);
 
@@ -122,40 +108,56 @@ pub struct JoinAttempt<'a> {
 }
 
 impl JoinAttempt<'_> {
-    /// Also returns the restored settings.
-    pub fn run(
-        &mut self,
-        unit: &Unit,
-        url: &str,
-        parsed: &JoinUrl,
-    ) -> CliResult<(Joined, Settings)> {
-        unit.stop()?;
-        let unit = self.installation.write_files()?;
+    /// Also returns the restored settings. A member of a static list has no `url`.
+    pub fn run(&mut self, url: Option<(&str, &JoinUrl)>) -> CliResult<(Joined, Settings)> {
+        let PartPlan { board, part, .. } = self.installation.plan;
+        let (sections, name) = (board.settings.sections, &part.record.name);
+        board.server.stop()?;
+        let server = self.installation.write_files()?;
 
-        let sections = self.installation.plan.board.settings.sections;
-        let mut files = ConfigFiles::open(&unit, sections)?;
-        let name = &self.installation.plan.part.record.name;
-        let settings = files.write_discovery(url, parsed, Some(name))?;
-        match self.join(&unit, &settings) {
-            Ok(joined) => Ok((joined, settings)),
-            Err(error) => files.restore().and(Err(error)),
+        if let (Some(unit), Some((url, parsed))) = (server.unit(), url) {
+            let mut files = ConfigFiles::open(unit, sections)?;
+            let settings = files.write_discovery(url, parsed, Some(name))?;
+            let joined = self.write_data(&settings, None).and_then(|()| self.join(unit, &settings));
+            return match joined {
+                Ok(joined) => Ok((joined, settings)),
+                Err(error) => files.restore().and(Err(error)),
+            };
         }
+
+        let pending =
+            url.map(|(url, _)| PendingJoin { url: url.into(), replaces: Some(name.clone()) });
+        if let Some(pending) = &pending {
+            pending.check(&server, sections)?;
+        }
+        let settings = server.settings(sections)?;
+        self.write_data(&settings, pending.as_ref())?;
+        Ok((Joined::at_next_start(pending.is_none()), settings))
     }
 
-    fn join(&mut self, unit: &Unit, settings: &Settings) -> CliResult<Joined> {
+    fn write_data(&mut self, settings: &Settings, pending: Option<&PendingJoin>) -> CliResult {
         let dir = &settings.data_dir;
+        let owner = self.installation.plan.board.server.owner(dir)?;
+        let write_record = |dir: &Path| {
+            self.installation.write_record(dir)?;
+            owner.run(|| pending.map_or(Ok(()), |pending| pending.save(dir)))?
+        };
+
         if self.action == Action::Join {
-            self.replacement = Some(data_dir::replace(dir, unit.require_owner(dir)?, |new| {
+            self.replacement = Some(data_dir::replace(dir, owner, |new| {
                 if let Some(ca) = &self.ca {
                     ca.hand_over_https_key(&board::tls_dir(new))?;
                 }
-                self.installation.write_record(new)
+                write_record(new)
             })?);
         } else {
-            self.installation.write_record(dir)?;
+            write_record(dir)?;
         }
-        self.installation.release()?;
+        self.installation.release()
+    }
 
+    fn join(&self, unit: &Unit, settings: &Settings) -> CliResult<Joined> {
+        let dir = &settings.data_dir;
         let joined =
             wait::restart_and_wait(unit, settings, board::has_data(dir)).map_err(|error| {
                 let mut message = error.to_string();

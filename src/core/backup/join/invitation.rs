@@ -7,10 +7,10 @@ use solder_base::types::CallTimeouts;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_config::Sections;
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
-use solder_process::systemd::Unit;
 use solder_process::{CliError, CliResult, ErrorCode};
 
 use crate::data_dir;
+use crate::server::Server;
 
 /// The server retries a slower member, so the check need not wait for it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,8 +46,8 @@ fn is_rejection(error: &JoinError) -> bool {
 }
 
 /// A member that keeps its data uses only the URL's addresses, so its invitation may have expired.
-pub fn may_be_member(unit: &Unit, sections: Sections, url: &JoinUrl) -> bool {
-    let Ok(settings) = unit.settings(sections) else { return true };
+pub fn may_be_member(server: &Server, sections: Sections, url: &JoinUrl) -> bool {
+    let Ok(settings) = server.settings(sections) else { return true };
     let keys = data_dir::keys(&settings.data_dir);
     keys.is_some_and(|keys| keys.ca_fingerprint().as_ref() == url.ca_fingerprint())
 }

@@ -15,24 +15,41 @@ use solder_process::{CliError, errln};
 use super::error::JoinError;
 use super::url_cluster::{ClusterQuery, UrlCluster};
 
-/// The board is a member.
+/// The board is a member, or is ready to become one.
 pub struct Joined {
     /// The success message.
     pub message: String,
-    /// The board has started a new cluster, which waits for more boards.
-    pub is_forming: bool,
+    /// The board waits for its next start, or has started a cluster that waits for more boards.
+    pub is_pending: bool,
     /// Set if `--replace` failed: why this board did not replace that member.
     pub replace_error: Option<CliError>,
 }
 
 impl Joined {
     fn new(message: String) -> Joined {
-        Joined { message, is_forming: false, replace_error: None }
+        Joined { message, is_pending: false, replace_error: None }
     }
 
     pub(super) fn forming(forming: &Condition) -> Joined {
-        let message = format!("This board has started a new cluster, which is {forming}");
-        Joined { is_forming: true, ..Joined::new(message) }
+        Joined::pending(format!("This board has started a new cluster, which is {forming}"))
+    }
+
+    /// The result for a stopped server. `is_static`: the board has no invite URL.
+    pub fn at_next_start(is_static: bool) -> Joined {
+        let message = if is_static {
+            "This board is stopped, and ready to be added to a static member list:\n  \
+             1. On a member, run `solder member remove NAME` if the board is still listed\n  \
+             2. There, run `solder member add NAME --peer-urls URL --learner`\n  \
+             3. Here, start Solder with the printed settings\n  \
+             4. On a member, run `solder member promote NAME`"
+        } else {
+            "This board joins the cluster when its server starts"
+        };
+        Joined::pending(message.to_owned())
+    }
+
+    fn pending(message: String) -> Joined {
+        Joined { is_pending: true, ..Joined::new(message) }
     }
 
     /// `members` maps IDs to names. `replaces` is the name from `--replace`. The replacement has

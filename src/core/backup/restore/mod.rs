@@ -1,11 +1,12 @@
-//! `solder restore`: restores this board from a snapshot, the *backup*. Solder must be installed as
-//! a service.
+//! `solder restore`: restores this board from a snapshot, the *backup*.
 //!
 //! 1. Verify the backup, while the service still runs.
 //! 2. Stop the service, and read the board's current data. It may know of credentials that were
 //!    revoked after the backup. `access` decides which users and access tokens to keep.
 //! 3. Build a new data directory, and swap it in. The old directory is kept.
 //! 4. Start the service, and wait until it serves. If any step fails, put the old directory back.
+//!
+//! The operator stops and starts a plain process: see [`Server`].
 //!
 //! The board starts a new cluster, which the other boards then join. With a static member list
 //! (`--initial-cluster`), each board is restored separately instead.
@@ -28,14 +29,13 @@ use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{InheritedTokens, Predecessor, RestoreConfig};
 use solder_config::{Settings, member_options};
 use solder_process::CliResult;
-use solder_process::systemd::{Unit, poll};
 use solder_replica::snapshot;
 
 use crate::board_part::{Installation, PartReport};
 use crate::data_dir::{self, Replacement};
 use crate::file::Backup;
 use crate::restore::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
-use crate::service::{Readiness, poll_serving};
+use crate::server::Server;
 use crate::survey::{Survey, SurveyReport};
 use crate::tokens::TokenPrompt;
 use crate::warning::Warning;
@@ -49,7 +49,7 @@ pub struct RestoreAttempt<'a> {
     pub prompt: TokenPrompt,
 
     pub parts: Parts,
-    pub unit: &'a Unit,
+    pub server: &'a Server,
     /// The settings from the backup, once its files are installed.
     pub settings: Settings,
     pub backup: &'a Backup,
@@ -77,11 +77,10 @@ impl<'a> RestoreAttempt<'a> {
         choice: Option<String>,
         stop: &mut Signals,
     ) -> CliResult<RestoredBoard<'a>> {
-        self.unit.stop()?;
+        self.server.stop()?;
         if let Some(installation) = &mut self.installation {
             self.settings = installation.write_files()?.settings(self.settings.sections)?;
         }
-        let client = poll::client(&self.settings)?;
 
         let (current, ca) = self.read_current_data();
         let mut survey = Survey::take(&self.settings, self.backup, current.as_ref(), ca.as_ref());
@@ -98,9 +97,7 @@ impl<'a> RestoreAttempt<'a> {
             installation.release()?;
         }
 
-        let restart = self.unit.restart()?;
-        let poll = async || poll_serving(&client, self.is_alone()).await;
-        let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
+        let awaits_quorum = self.server.start(&self.settings, self.is_alone(), stop)?;
 
         let Credentials { ca, tokens, auth } = credentials;
         warnings.extend(tokens.warning);
@@ -109,6 +106,7 @@ impl<'a> RestoreAttempt<'a> {
             backup: self.backup,
             settings: self.settings.clone(),
             replaced: survey.replaced(current),
+            is_service: self.server.unit().is_some(),
             name: board_name,
             auth,
             tokens: tokens.kept,
@@ -118,7 +116,7 @@ impl<'a> RestoreAttempt<'a> {
         let report = RestoreSummary {
             keys,
             revision: self.backup.contents.head.revision.0,
-            awaits_quorum: readiness == Readiness::AwaitingQuorum,
+            awaits_quorum,
             old_data: None,
             board: None,
             survey: survey.report,
@@ -222,7 +220,7 @@ impl<'a> RestoreAttempt<'a> {
         }
 
         let mut keys = 0;
-        let replacement = data_dir::replace(dir, self.unit.require_owner(dir)?, |new| {
+        let replacement = data_dir::replace(dir, self.server.owner(dir)?, |new| {
             new.clone_into(&mut options.data_dir);
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
@@ -241,7 +239,7 @@ impl<'a> RestoreAttempt<'a> {
     }
 }
 
-/// A board that runs with the restored data.
+/// A board that has the restored data.
 pub struct RestoredBoard<'a> {
     pub outcome: RestoreOutcome<'a>,
     pub report: RestoreSummary,
@@ -271,6 +269,7 @@ pub struct RestoreOutcome<'a> {
     pub settings: Settings,
     /// `None` if the board had no readable data.
     pub replaced: Option<CurrentData>,
+    pub is_service: bool,
     /// The name of the restored board.
     pub name: String,
     pub auth: AuthState,

@@ -1,4 +1,4 @@
-//! Creates a data directory from a backup, for a server that is started by hand.
+//! Creates a data directory from a backup, as `etcdutl snapshot restore` does.
 
 use solder_base::types::ClusterId;
 use solder_cluster::board::Options;

@@ -3,19 +3,19 @@
 //!
 //! `solder recover` makes this board a cluster of its own, so it must first know whether other
 //! boards are running and have newer data. The prober connects with this board's TLS keys, gets the
-//! member list from the local server, and then contacts each member. A member responds with a
-//! `Greeting`: its ID (`from`), its cluster, its last log entry, and whether it has a leader.
+//! member list from the local server or from its data, and then contacts each member. A member
+//! responds with a `Greeting`: its ID (`from`), its cluster, its last log entry, and whether it has
+//! a leader.
 
 use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
 use solder_base::system::act_as_owner;
-use solder_base::types::MemberRow;
+use solder_base::types::{ClusterId, EntryId, MemberRow, NodeId};
 use solder_cluster::board;
+use solder_cluster::startup::Predecessor;
 use solder_config::Settings;
-use solder_peer::{
-    ExchangeError, Greeting, ListedMember, MemberListClient, PeerUrl, Tls, TlsIdentity,
-};
+use solder_peer::{ExchangeError, Greeting, MemberListClient, PeerUrl, Tls, TlsIdentity};
 use solder_process::{CliError, CliResult};
 
 use crate::survey::members::display_name;
@@ -25,22 +25,38 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Prober {
     client: MemberListClient,
     own_urls: Vec<PeerUrl>,
-    /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster`
-    /// and has no CA of its own.
-    pub has_ca_key: Option<bool>,
+    has_ca_key: Option<bool>,
 }
 
 pub struct ClusterProbe {
-    pub own: Greeting,
-    pub is_voter: bool,
-    pub has_invitations: bool,
+    pub own: OwnState,
+    /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster`
+    /// and has no CA of its own.
+    pub has_ca_key: Option<bool>,
     pub others: Vec<ProbedBoard>,
 }
 
+pub struct OwnState {
+    pub cluster: ClusterId,
+    /// The last entry of this board's log.
+    pub last: EntryId,
+    pub is_voter: bool,
+    pub has_leader: bool,
+}
+
 pub struct ProbedBoard {
+    id: NodeId,
+    urls: Vec<PeerUrl>,
     pub name: String,
     pub is_voter: bool,
     pub state: Result<Greeting, ProbeError>,
+}
+
+impl ProbedBoard {
+    fn new(id: NodeId, row: &MemberRow, is_voter: bool) -> ProbedBoard {
+        let (urls, name) = (parse_urls(&row.peer_urls), display_name(id, row));
+        ProbedBoard { id, urls, name, is_voter, state: Err(ProbeError::NotAsked) }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +65,8 @@ pub enum ProbeError {
     Exchange(ExchangeError),
     #[error("another board has its address")]
     WrongBoard,
+    #[error("not asked yet")]
+    NotAsked,
 }
 
 impl Prober {
@@ -81,28 +99,57 @@ impl Prober {
     }
 
     /// Fails if this board's own server does not respond.
-    pub async fn probe(&self) -> Result<ClusterProbe, ExchangeError> {
+    pub async fn probe_running(&self) -> Result<ClusterProbe, ExchangeError> {
         let response = self.client.probe(&self.own_urls, TIMEOUT).await?;
-        let own = response.greeting;
-        let members = response.list.members;
-        let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
+        let Greeting { cluster, from, has_leader, memory, .. } = response.greeting;
 
-        let others =
-            members.iter().filter(|peer| peer.id != own.from).map(|peer| self.probe_member(peer));
-        let has_invitations = self.has_ca_key.is_some();
-        Ok(ClusterProbe { own, is_voter, has_invitations, others: join_all(others).await })
+        let mut own = OwnState { cluster, last: memory.last, is_voter: false, has_leader };
+        let mut others = Vec::new();
+        for member in response.list.members {
+            if member.id == from {
+                own.is_voter = !member.is_learner;
+            } else {
+                let row = MemberRow::decode(&member.row).unwrap_or_default();
+                others.push(ProbedBoard::new(member.id, &row, !member.is_learner));
+            }
+        }
+        Ok(self.probe(own, others).await)
     }
 
-    async fn probe_member(&self, member: &ListedMember) -> ProbedBoard {
-        let row = MemberRow::decode(&member.row).unwrap_or_default();
-        let state = match self.client.probe(&parse_urls(&row.peer_urls), TIMEOUT).await {
-            Ok(response) if response.greeting.from == member.id => Ok(response.greeting),
-            Ok(_) => Err(ProbeError::WrongBoard),
-            Err(error) => Err(ProbeError::Exchange(error)),
+    /// Probes the members that are listed in the data of this board, whose ID is `own_id`.
+    pub async fn probe_from(&self, data: &Predecessor, own_id: NodeId) -> ClusterProbe {
+        let is_voter = |id| data.membership.voters.contains(&id);
+        let own = OwnState {
+            cluster: data.cluster.id,
+            last: data.applied,
+            is_voter: is_voter(own_id),
+            has_leader: false,
         };
 
-        let name = display_name(member.id, &row);
-        ProbedBoard { name, is_voter: !member.is_learner, state }
+        let mut others = Vec::new();
+        for id in data.membership.members().filter(|&id| id != own_id) {
+            let row = data.cluster.members().find(|(listed, _)| *listed == id);
+            let row = row.map(|(_, row)| row.clone()).unwrap_or_default();
+            others.push(ProbedBoard::new(id, &row, is_voter(id)));
+        }
+        self.probe(own, others).await
+    }
+
+    async fn probe(&self, own: OwnState, others: Vec<ProbedBoard>) -> ClusterProbe {
+        let mut probe = ClusterProbe { own, has_ca_key: self.has_ca_key, others };
+        self.probe_others(&mut probe).await;
+        probe
+    }
+
+    pub async fn probe_others(&self, probe: &mut ClusterProbe) {
+        let ask = async |board: &mut ProbedBoard| {
+            board.state = match self.client.probe(&board.urls, TIMEOUT).await {
+                Ok(response) if response.greeting.from == board.id => Ok(response.greeting),
+                Ok(_) => Err(ProbeError::WrongBoard),
+                Err(error) => Err(ProbeError::Exchange(error)),
+            };
+        };
+        join_all(probe.others.iter_mut().map(|board| ask(board))).await;
     }
 }
 

@@ -7,9 +7,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net;
-use std::{fs, io};
+use std::path::PathBuf;
+use std::{fs, io, process};
 
 const PREFIX: &str = "solder/clients/";
+
+/// A server that is not the systemd service also announces `ADDRESS/PID` under this prefix, so that
+/// commands can find its data directory.
+const PROCESS_PREFIX: &str = "solder/process/";
 
 /// The kernel's list: a name that begins with `@` is abstract.
 const SOCKET_TABLE: &str = "/proc/net/unix";
@@ -44,6 +49,36 @@ pub fn announce(addresses: &[SocketAddr]) -> io::Result<Option<net::UnixDatagram
 
     let name = net::SocketAddr::from_abstract_name(format!("{PREFIX}{address}"))?;
     net::UnixDatagram::bind_addr(&name).map(Some)
+}
+
+/// Like [`announce`], for [`processes`].
+pub fn announce_process(addresses: &[SocketAddr]) -> Option<net::UnixDatagram> {
+    let name = format!("{PROCESS_PREFIX}{}/{}", local_address(addresses)?, process::id());
+    net::UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(name).ok()?).ok()
+}
+
+/// A server on this board that is not the systemd service.
+pub struct ServerProcess {
+    pub address: SocketAddr,
+    pid: u32,
+}
+
+impl ServerProcess {
+    /// Empty unless this user may inspect the process.
+    pub fn open_files(&self) -> impl Iterator<Item = PathBuf> {
+        let links = fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten();
+        links.filter_map(|link| fs::read_link(link.ok()?.path()).ok())
+    }
+}
+
+/// The servers on this board that have called [`announce_process`].
+pub fn processes() -> Vec<ServerProcess> {
+    let parse = |line| {
+        let (address, pid) = announced_name(line, PROCESS_PREFIX)?.split_once('/')?;
+        Some(ServerProcess { address: address.parse().ok()?, pid: pid.parse().ok()? })
+    };
+    let table = fs::read_to_string(SOCKET_TABLE).unwrap_or_default();
+    table.lines().filter_map(parse).collect()
 }
 
 /// The address at which local commands can reach the server. Prefers the default address, then
@@ -83,9 +118,12 @@ fn parse_table(table: &str) -> Vec<SocketAddr> {
 }
 
 fn announced_address(line: &str) -> Option<SocketAddr> {
+    announced_name(line, PREFIX)?.parse().ok()
+}
+
+fn announced_name<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
     let name = line.split_ascii_whitespace().nth(NAME_COLUMN)?;
-    let address = name.strip_prefix('@')?.strip_prefix(PREFIX)?;
-    address.parse().ok()
+    name.strip_prefix('@')?.strip_prefix(prefix)
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use solder_base::system::local_server::ServerProcess;
 use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{ClusterId, NodeId, StartHistory};
 use solder_mvcc::store::FileLock;
@@ -77,21 +78,23 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
         return Err(OpenError::no_store(path, UnusableStore::InterruptedRestore));
     }
 
-    // Unexpected files are acceptable only if a member owns the directory, or if `clear` was
-    // interrupted.
-    if let Some(file) = foreign_file(path)?
-        && !has_data(path)
-        && !has_store(path)
-        && !path.join(MEMBER_OLD).exists()
-    {
-        return Err(OpenError::ForeignDirectory { path: path.to_owned(), file });
-    }
-
+    check_not_foreign(path)?;
     let dir = DataDir::new(path, lock(path)?);
     if path.join(MEMBER_OLD).exists() && !has_data(path) {
         dir.clear()?;
     }
     Ok(dir)
+}
+
+/// Fails if an existing directory is not Solder's. Unexpected files are acceptable only if a member
+/// owns the directory, or if `clear` was interrupted.
+pub fn check_not_foreign(path: &Path) -> Result<(), OpenError> {
+    match foreign_file(path)? {
+        Some(file) if !has_data(path) && !has_store(path) && !path.join(MEMBER_OLD).exists() => {
+            Err(OpenError::ForeignDirectory { path: path.to_owned(), file })
+        }
+        _ => Ok(()),
+    }
 }
 
 impl DataDir {
@@ -326,6 +329,12 @@ pub fn data_format(data_dir: &Path) -> io::Result<Option<u32>> {
     format.map(Some).map_err(|damage| {
         io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBER} is damaged ({damage})"))
     })
+}
+
+/// The data directory of a running server, if this user may inspect it.
+pub fn data_dir_of(process: &ServerProcess) -> Option<PathBuf> {
+    let locks = process.open_files().filter(|file| file.ends_with(LOCK));
+    locks.filter_map(|lock| Some(lock.parent()?.to_owned())).find(|dir| has_data(dir))
 }
 
 /// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the

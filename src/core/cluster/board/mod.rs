@@ -26,8 +26,8 @@ pub use self::addresses::{
 };
 pub use self::cluster_address::service_address;
 pub use self::data_dir::{
-    DataDir, auto_tls_dir, cluster, data_format, has_data, incarnation, is_in_use, lock_data_dir,
-    member_id, member_name, tls_dir,
+    DataDir, auto_tls_dir, check_not_foreign, cluster, data_dir_of, data_format, has_data,
+    incarnation, is_in_use, lock_data_dir, member_id, member_name, tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
 pub use self::former_cluster::has_former_peer;
@@ -39,4 +39,5 @@ pub use self::options::{
     LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, QuotaRecovery,
     REQUEST_TIMEOUT, RecoveryOptions, StorageOptions, TimingOptions,
 };
+pub use self::repair_log::has_recorded_damage;
 pub use self::storage_failure::{FailureKind, StorageFailure};

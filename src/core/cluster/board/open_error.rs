@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::{ClusterId, Command};
 use solder_mvcc::store::StoreError;
-use solder_peer::{IdentityError, KeyFile};
+use solder_peer::IdentityError;
 use solder_replica::boot::LogGap;
 use solder_replica::snapshot::SnapshotError;
 use solder_wal::{WalDamage, WalError};
 
 use super::identity::{DATA_FORMAT, IdentityDamage};
-use crate::remedy::{self, Card, Responders};
+use super::options::Options;
+use crate::remedy::{self, Card, Responders, Setup};
 
 /// Why a member does not start: one line with the problem, the file, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -64,8 +65,8 @@ pub enum OpenError {
          data directory contains files from another data directory"
     )]
     ClusterMismatch { path: PathBuf, found: ClusterId, expected: ClusterId },
-    #[error("{damage}. To fix this, {}", lost_wal_advice(data_dir, *auto_repair))]
-    LostWal { damage: WalDamage, data_dir: PathBuf, auto_repair: bool },
+    #[error("{damage}. To fix this, {fix}")]
+    LostWal { damage: WalDamage, fix: String },
     #[error("{path}: {reason}")]
     NoStore { path: PathBuf, reason: UnusableStore },
     #[error(transparent)]
@@ -124,63 +125,40 @@ impl OpenError {
     }
 }
 
-/// The commands that save the most data from a damaged directory if no other board has a copy.
-pub(crate) fn salvage_advice(data_dir: &Path) -> String {
-    let (save, restore) = salvage_steps(data_dir);
-    format!("{save}. Once it has saved the file, {restore}")
+/// What keeps the most data of a damaged board, if no other board has a copy.
+pub(crate) fn salvage_advice(setup: Setup<'_>) -> String {
+    format!("run {}, which first lists what would be lost", setup.command("recover"))
 }
 
 /// Like [`salvage_advice`], for an SD card that accepts no writes.
-pub(crate) fn new_card_advice(data_dir: &Path) -> String {
-    let (save, restore) = salvage_steps(data_dir);
+pub(crate) fn new_card_advice(setup: Setup<'_>) -> String {
     format!(
-        "change to a directory on another disk, and {save}. Copy the saved files, the config \
-         files and {} to the new card, with `cp -a` to keep their owner. There, {restore}",
-        data_dir.display()
+        "change to a directory on another disk, and run `{}`. On the new card, run {}",
+        setup.command_line("recover --save rescued.backup"),
+        setup.command("restore rescued.backup")
     )
 }
 
-/// Returns how to save the data, and how to restore it.
-fn salvage_steps(data_dir: &Path) -> (String, String) {
-    // Without the CA and the tokens, every client would be locked out after the restore.
-    let has_ca = data_dir.join("tls").join(KeyFile::CaKey.name()).exists();
-    let (with_ca, keeps_tokens) =
-        if has_ca { (" --with-authority", " --accesses all") } else { ("", "") };
-    let dir = data_dir.display();
+/// `has_others`: the cluster may have other members.
+pub(crate) fn lost_wal_advice(options: &Options, has_others: bool) -> String {
+    let setup = options.setup();
+    if !has_others {
+        return salvage_advice(setup);
+    }
 
-    let save = format!(
-        "run `sudo systemctl stop solder` and `sudo solder snapshot salvage salvaged.snap \
-         --data-dir {dir}{with_ca}`. If it lists lost data, add --give-up, or restore a backup \
-         instead"
-    );
-    let restore = format!(
-        "run `sudo solder restore salvaged.snap{keeps_tokens}`. Without the service, move the \
-         data directory to a backup, run `solder snapshot restore salvaged.snap --data-dir \
-         {dir}{with_ca}` with this board's --name, and copy `past/` and any `services.toml` back"
-    );
-    (save, restore)
-}
-
-pub(super) fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
+    let survivor = Responders::Survivor("a learner that has the data");
     let recover = format!(
-        "stop Solder here, and {}. Then {} here",
-        remedy::choose(Card::Unusable, None, Responders::Survivor("a learner that has the data")),
+        "stop Solder here, and {}. Then {} here. If no other board has the data, {}",
+        remedy::choose(Card::Unusable, None, survivor).advice(setup.elsewhere()),
         remedy::choose(Card::Unusable, None, Responders::Successor("that board"))
+            .with_invitations(options.membership.uses_board_keys)
+            .advice(setup),
+        salvage_advice(setup)
     );
-    let from_other_boards = if auto_repair {
-        format!("with other boards, {recover}")
-    } else {
-        format!(
-            "restart Solder with `auto-repair = true` if other voters have the data, or {recover}"
-        )
-    };
-    format!(
-        "{from_other_boards}. On a single board, run `sudo systemctl stop solder` and `sudo solder \
-         wal salvage {}`, which lists the lost writes. Add --give-up to continue without them, and \
-         then run `sudo systemctl start solder`. If the database is damaged too, {}",
-        data_dir.display(),
-        salvage_advice(data_dir)
-    )
+    if options.recovery.auto_repair {
+        return recover;
+    }
+    format!("restart Solder with `auto-repair = true` if other voters have the data, or {recover}")
 }
 
 fn describe_process(pid: Option<u32>) -> String {

@@ -14,6 +14,7 @@ use solder_wal as wal;
 
 use super::device_keys::DeviceKeys;
 use super::hardware::Hardware;
+use crate::remedy::Setup;
 
 /// As in etcd; two election timeouts are added.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,6 +72,8 @@ pub struct RecoveryOptions {
     pub device_keys: Option<&'static dyn DeviceKeys>,
     /// Damaged files are replaced without an operator.
     pub auto_repair: bool,
+    /// Whether the server is the systemd service, which decides the commands in its advice.
+    pub is_service: bool,
     /// Set by `startup::check_identity`, so that the running member reports that repair.
     pub was_identity_repaired: bool,
 }
@@ -82,6 +85,7 @@ impl Default for RecoveryOptions {
             is_force_persistent: false,
             device_keys: None,
             auto_repair: true,
+            is_service: true,
             was_identity_repaired: false,
         }
     }
@@ -325,6 +329,10 @@ pub enum AutoCompaction {
 }
 
 impl Options {
+    pub(crate) fn setup(&self) -> Setup<'_> {
+        Setup::of(self.recovery.is_service, &self.data_dir)
+    }
+
     /// The defaults: etcd's, where etcd has one.
     pub fn new(data_dir: impl Into<PathBuf>) -> Options {
         Options {

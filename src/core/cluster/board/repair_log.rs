@@ -67,6 +67,12 @@ pub(crate) struct RepairLog {
     counted_at: Mutex<Option<Instant>>,
 }
 
+/// Whether the server has found damage that it has not repaired, or keeps crashing in the store.
+pub fn has_recorded_damage(data_dir: &Path) -> bool {
+    let record = RepairLog::load(data_dir, super::incarnation(data_dir).unwrap_or_default()).get();
+    record.store.is_some() || record.wal.is_some() || super::store_crashes::keeps_crashing(data_dir)
+}
+
 impl RepairLog {
     pub(crate) fn load(data_dir: &Path, incarnation: u64) -> RepairLog {
         let file = REPAIRS.file(data_dir);

@@ -10,7 +10,7 @@ use solder_mvcc::store::StoreError;
 use solder_peer::IdentityError;
 use solder_wal::WalError;
 
-use super::open_error::{OpenError, lost_wal_advice};
+use super::open_error::OpenError;
 
 const CHECK_DISK: &str = "make sure that the disk is writable and has free space, and that the \
     service's user owns the files. Then run `sudo systemctl restart solder`. If `dmesg` shows I/O \
@@ -44,10 +44,10 @@ impl StorageFailure {
             OpenError::CannotRaiseFormat { path, error } => {
                 Some(Self::disk(format!("cannot upgrade the data in {}: {error}", path.display())))
             }
-            OpenError::LostWal { damage, data_dir, auto_repair } => Some(StorageFailure {
+            OpenError::LostWal { damage, fix } => Some(StorageFailure {
                 kind: FailureKind::LostWal,
                 problem: damage.to_string(),
-                fix: lost_wal_advice(data_dir, *auto_repair),
+                fix: fix.clone(),
             }),
             OpenError::LogGap(_)
             | OpenError::DamagedIdentity { .. }

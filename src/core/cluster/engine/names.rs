@@ -7,7 +7,7 @@ use solder_peer::{PeerReachability, PeerUrl};
 
 use super::View;
 use super::policy::alarms::WHOLE_CLUSTER;
-use crate::remedy::EMPTY_DATA_DIR;
+use crate::remedy::{self, Card, JoinCommand, Responders, Setup};
 
 impl View {
     /// A member's name for display. Includes the id if the name is missing or not unique.
@@ -64,24 +64,37 @@ impl View {
         }
     }
 
-    /// Advice on how a board can rejoin without its data, for error messages.
+    /// Advice to recover the cluster on this member.
+    pub(crate) fn recovery_advice(&self, id: NodeId) -> String {
+        let own = self.options.setup();
+        let setup = if id == self.id() { own } else { own.elsewhere() };
+        let name = self.display_name(id);
+        remedy::choose(Card::Member, None, Responders::Survivor(&name)).advice(setup)
+    }
+
+    /// Advice on how this board can rejoin without its data.
     pub(crate) fn rejoin_advice(&self) -> String {
+        self.rejoin_advice_for(self.options.setup())
+    }
+
+    /// Like `rejoin_advice`, for the other boards.
+    pub(crate) fn rejoin_advice_elsewhere(&self) -> String {
+        self.rejoin_advice_for(self.options.setup().elsewhere())
+    }
+
+    fn rejoin_advice_for(&self, setup: Setup<'_>) -> String {
         // A cluster whose boards have their own TLS keys admits them only by invitation. The member
         // table normally shows that. A board that never reached the others has only its options to
         // go by.
         let is_newly_invited =
             !self.member_table.has_other_rows(self.id()) && self.options.membership.uses_board_keys;
 
-        if is_newly_invited || self.member_table.uses_board_keys() {
-            format!(
-                "run `sudo solder join --fresh` with a URL from `solder invite`. Without the \
-                 service, {EMPTY_DATA_DIR}, and start it with that URL"
-            )
+        let is_static = !is_newly_invited && !self.member_table.uses_board_keys();
+        let join = JoinCommand::Fresh.advice(setup, is_static);
+        if is_static {
+            format!("run {join}, and add the board with `solder member add`")
         } else {
-            format!(
-                "{EMPTY_DATA_DIR}. Add it with `solder member add`, and start it with \
-                 --initial-cluster-state existing"
-            )
+            format!("run {join} with a URL from `solder invite`")
         }
     }
 }

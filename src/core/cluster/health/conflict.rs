@@ -16,7 +16,6 @@ use solder_client::rpc::conditions::DATA_CONFLICT;
 use super::Health;
 use crate::board::client_writes::ClientWrites;
 use crate::engine::Engine;
-use crate::remedy::{self, Card, RECOVER, Responders};
 
 /// A text lists at most this many boards or keys.
 const LISTED_MAX: usize = 5;
@@ -173,7 +172,8 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
 
     let choose_yourself = format!(
         "compare the keys on each board with `solder get KEY --consistency s`, and choose a \
-         board. Stop Solder on all other boards. On the chosen board, {RECOVER}"
+         board. Stop Solder on all other boards. On the chosen board, run {}",
+        engine.options().setup().elsewhere().command("recover")
     );
     let choice = if !copies.unheard.is_empty() {
         format!(
@@ -181,15 +181,17 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
              names none, {choose_yourself}"
         )
     } else if let Some(best) = copies.complete() {
-        let best = engine.view().display_name(best);
         format!(
-            "keep the copy that has all client writes: stop Solder on all boards except {best}, \
-             and {}",
-            remedy::choose(Card::Member, None, Responders::Survivor(&best))
+            "keep the copy that has all client writes: stop Solder on all boards except {}, and {}",
+            engine.view().display_name(best),
+            engine.view().recovery_advice(best)
         )
     } else {
         format!("no board has all writes, so {choose_yourself}")
     };
 
-    format!("{first_step}{choice}. Then, on each other board, {}", engine.view().rejoin_advice())
+    format!(
+        "{first_step}{choice}. Then, on each other board, {}",
+        engine.view().rejoin_advice_elsewhere()
+    )
 }

@@ -130,8 +130,9 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
 
 /// How the data survives the replacement of this board's SD card.
 fn keep_data_advice(engine: &Engine) -> String {
+    let setup = engine.options().setup();
     if !engine.view().has_others() {
-        let salvage = new_card_advice(&engine.options().data_dir);
+        let salvage = new_card_advice(setup);
         return format!("To keep the data of a single board, first {salvage}");
     }
 
@@ -144,8 +145,9 @@ fn keep_data_advice(engine: &Engine) -> String {
     if is_needed_for_quorum {
         return format!(
             "To keep the data, stop Solder here, and {}. Afterwards, {} on the new card",
-            remedy::choose(Card::New, None, Responders::Survivor("another board")),
-            rejoin(Responders::Successor("that board"))
+            remedy::choose(Card::New, None, Responders::Survivor("another board"))
+                .advice(setup.elsewhere()),
+            rejoin(Responders::Successor("that board")).advice(setup)
         );
     }
 
@@ -154,12 +156,12 @@ fn keep_data_advice(engine: &Engine) -> String {
         Remedy::RejoinStatic { .. } => format!("remove the member {}, ", engine.view().name()),
         _ => String::new(),
     };
-    format!("The other boards have the data: {removal}{rejoin} on the new card")
+    format!("The other boards have the data: {removal}{} on the new card", rejoin.advice(setup))
 }
 
 /// Returns the state of the store's repair, and what an operator can do.
 fn explain_repair(engine: &Engine) -> (String, String) {
-    let salvage = salvage_advice(&engine.options().data_dir);
+    let salvage = salvage_advice(engine.options().setup());
     if engine.view().is_alone() {
         let state = if engine.options().recovery.auto_repair {
             "No other board has a copy. Solder keeps checking it, and repairs it only if no \
@@ -210,9 +212,11 @@ fn wal_condition(engine: &Engine) -> Option<Condition> {
 }
 
 fn last_resort(engine: &Engine) -> String {
+    let setup = engine.options().setup();
     format!(
         "stop Solder here, and {}. If no board has intact data, {}",
-        remedy::choose(Card::Unusable, None, Responders::Survivor("a board with intact data")),
-        salvage_advice(&engine.options().data_dir)
+        remedy::choose(Card::Unusable, None, Responders::Survivor("a board with intact data"))
+            .advice(setup.elsewhere()),
+        salvage_advice(setup)
     )
 }

@@ -153,9 +153,10 @@ impl Health {
     /// What to do about an offline member while the others have a quorum.
     pub fn replacement_advice(&self, member: &str) -> String {
         let removal = format!("If it is lost for good, run `solder member remove {member}`");
-        let rejoin = remedy::choose(Card::New, None, Responders::Quorum("a member"))
+        let remedy = remedy::choose(Card::New, None, Responders::Quorum("a member"))
             .with_invitations(self.engine.member_table().uses_board_keys());
-        match rejoin {
+        let rejoin = remedy.advice(self.engine.options().setup().elsewhere());
+        match remedy {
             Remedy::RejoinStatic { .. } => format!("{removal}. To add it again, {rejoin}"),
             _ => format!("To replace a board's SD card, {rejoin} on the new card. {removal}"),
         }
@@ -169,8 +170,7 @@ impl Health {
         logs.retain(|(id, last)| reachable.contains(id) && *last > engine.raft().last());
 
         let newest = logs.into_iter().max_by_key(|&(id, last)| (last, id));
-        let name = engine.view().display_name(newest.map_or(engine.id(), |(id, _)| id));
-        remedy::choose(Card::Member, None, Responders::Survivor(&name)).to_string()
+        engine.view().recovery_advice(newest.map_or(engine.id(), |(id, _)| id))
     }
 
     fn voter_connectivity(&self) -> VoterConnectivity {
@@ -405,8 +405,8 @@ mod tests {
             as_voter(&["kitchen"], voters).condition().to_string()
         };
 
-        assert!(!text(599).contains("--force-new-cluster"));
-        assert!(text(600).contains("start it once with --force-new-cluster"));
+        assert!(!text(599).contains("solder recover"));
+        assert!(text(600).contains("run `sudo solder recover`"));
     }
 
     #[test]
@@ -415,7 +415,7 @@ mod tests {
             VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
 
         let text = voters.condition().to_string();
-        assert!(text.contains("start it once with --force-new-cluster"), "{text}");
+        assert!(text.contains("run `sudo solder recover`"), "{text}");
     }
 
     #[test]

@@ -14,13 +14,12 @@ use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
 use solder_base::types::notes::NO_LEADER;
-use solder_base::types::{EntryId, Index, scaled_timeout};
+use solder_base::types::{EntryId, Index, NodeId, scaled_timeout};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_raft::{Node, Notice};
 
 use crate::engine::Engine;
-use crate::remedy::{self, Card, Responders};
 
 /// How often to check whether a reminder is needed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -185,15 +184,16 @@ fn explain_only_voter(engine: &Engine, voter: &str) -> String {
     let problem =
         format!("the only voter, {voter}, rejects writes because its storage was rolled back");
 
-    let (last, newest) = newest_log(engine);
+    let (last, newest_id) = newest_log(engine);
+    let newest = engine.view().display_name(newest_id);
     let knows_newer_data = newest != voter;
     if knows_newer_data {
         format!(
             "{problem}. {newest} has newer data, up to entry {last}. To keep the newer data, stop \
              {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then, \
              on each other board, {}",
-            remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
-            engine.view().rejoin_advice()
+            engine.view().recovery_advice(newest_id),
+            engine.view().rejoin_advice_elsewhere()
         )
     } else {
         format!(
@@ -212,12 +212,13 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
          vote until a leader sends them the missing data"
     );
 
-    let (last, newest) = newest_log(engine);
+    let (last, newest_id) = newest_log(engine);
+    let newest = engine.view().display_name(newest_id);
     let newest_data = format!("{newest} has the newest known data, up to entry {last}");
     let recovery = format!(
         "stop the other boards and {}. Then, on each other board, {}",
-        remedy::choose(Card::Member, None, Responders::Survivor(&newest)),
-        engine.view().rejoin_advice()
+        engine.view().recovery_advice(newest_id),
+        engine.view().rejoin_advice_elsewhere()
     );
 
     let needed = engine.membership().quorum_size();
@@ -235,8 +236,8 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
     }
 }
 
-/// The end of the longest log, and the name of the member that has it.
-fn newest_log(engine: &Engine) -> (EntryId, String) {
+/// The end of the longest log, and the member that has it.
+fn newest_log(engine: &Engine) -> (EntryId, NodeId) {
     let node = engine.raft();
 
     // The higher id wins a tie, so that all boards name the same member.
@@ -244,7 +245,5 @@ fn newest_log(engine: &Engine) -> (EntryId, String) {
     for (id, last) in node.peer_log_ends() {
         newest = newest.max((last, id));
     }
-
-    let (last, id) = newest;
-    (last, engine.view().display_name(id))
+    newest
 }

@@ -12,7 +12,7 @@ use solder_base::types::notes::NO_LEADER;
 use solder_client::rpc::{Condition, conditions};
 
 use crate::engine::{Departure, Engine};
-use crate::remedy::{self, Card, Remedy, Responders, THIS_BOARD};
+use crate::remedy::{self, Card, Responders, THIS_BOARD};
 
 /// A board of the old cluster tries to connect every two seconds. If it cannot, `former_peers`
 /// finds it at least every nine seconds.
@@ -155,9 +155,10 @@ impl SplitDetector {
 }
 
 /// How a board of the old cluster moves to the new cluster on the board `name`.
-fn rejoin_at<'a>(engine: &Engine, name: &'a str) -> Remedy<'a> {
+fn rejoin_at(engine: &Engine, name: &str) -> String {
     let has_invitations = engine.member_table().uses_board_keys()
         || (engine.view().is_alone() && engine.options().membership.peer_network.is_some());
     remedy::choose(Card::Member, None, Responders::Successor(name))
         .with_invitations(has_invitations)
+        .advice(engine.options().setup())
 }

@@ -40,13 +40,15 @@ use crate::board::open_error::{OpenError, UnusableStore};
 use crate::board::options::Options;
 use crate::board::record::{self, FORMER_CLUSTER};
 use crate::engine::member_table::MemberTable;
-use crate::remedy::EMPTY_DATA_DIR;
+use crate::remedy::JoinCommand;
 
 /// What `solder recover` changes in addition. `--force-new-cluster` behaves as in etcd: it keeps
 /// the revision, and all access tokens that operators have created.
 pub struct Recovery<'a> {
     /// The names of the access tokens that stay valid.
     pub kept_tokens: &'a [String],
+    /// The database was rebuilt from what the damaged database and WAL had, so there is no WAL.
+    pub is_salvaged: bool,
     /// The new revision. The history before it is compacted.
     pub revision: Revision,
     /// The prefix of the keys of service instances, if the program has services.
@@ -117,8 +119,10 @@ fn convert(
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
         store.check_now()?;
-        let entries = read_wal(options, dir, &identity, &store)?;
-        apply(&mut store, &*backend, entries)?;
+        if !recovery.is_some_and(|recovery| recovery.is_salvaged) {
+            let entries = read_wal(options, dir, &identity, &store)?;
+            apply(&mut store, &*backend, entries)?;
+        }
         record_former_cluster(dir, &store, identity.member)?;
 
         let revision_bump = recovery.map_or(0, |recovery| recovery.revision.0 - store.revision().0);
@@ -135,7 +139,7 @@ fn convert(
         .map_err(|error| OpenError::io(dir.path(), "cannot be converted", error.into()))?;
     create_wal(options, dir, identity.member, &store)?;
     let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
-    log_conversion(cluster, &store, uses_board_keys);
+    log_conversion(options, &store, uses_board_keys);
 
     let is_forced = options.recovery.is_force_persistent;
     dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
@@ -207,17 +211,19 @@ fn entries_after(last: EntryId, commands: &[Command]) -> Vec<Entry> {
     entries
 }
 
-fn log_conversion(cluster: ClusterId, store: &Store, uses_board_keys: bool) {
+fn log_conversion(options: &Options, store: &Store, uses_board_keys: bool) {
     let join_method = if uses_board_keys {
         "a new URL from `solder invite`. Older URLs are no longer valid"
     } else {
-        "`solder member add`"
+        "the settings from `solder member add`"
     };
     log::warn!(
-        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index \
-         {}, revision {}. On each other board, {EMPTY_DATA_DIR}. Then add it with {join_method}",
+        "--force-new-cluster: this board is the only member of the new cluster {}, at index {}, \
+         revision {}. On each other board, run {}, with {join_method}",
+        store.cluster(),
         store.applied().index,
         store.revision(),
+        JoinCommand::Fresh.advice(options.setup().elsewhere(), !uses_board_keys),
     );
 }
 

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use solder_base::types::{ClusterId, EntryId, Membership, ROOT, Revision};
+use solder_mvcc::store::Store;
 use solder_peer::StoredCredentials;
-use solder_replica::snapshot::{InternalKey, InternalKeys, Replay, SnapshotError, open_offline};
+use solder_replica::snapshot::{
+    InternalKey, InternalKeys, Replay, Salvage, SnapshotError, open_offline,
+};
 
 use super::cluster_identity::ClusterSummary;
 use super::inherited::InheritedTokens;
@@ -35,14 +38,27 @@ impl Predecessor {
         // The users are readable even if the store is incomplete.
         let is_complete = offline.is_complete();
         let store = offline.store;
-        let cluster =
-            ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
 
         // A store that has failed its check can hide a revocation, or crash LMDB.
         let keys = if store.was_checked() { InternalKeys::from_store(&store).ok() } else { None };
+        Predecessor::new(&store, keys, is_complete).map(Some)
+    }
+
+    pub fn from_salvage(salvage: &Salvage) -> Result<Predecessor, SnapshotError> {
+        let keys = InternalKeys::from_store(salvage.store())?;
+        Predecessor::new(salvage.store(), Some(keys), salvage.losses().is_empty())
+    }
+
+    fn new(
+        store: &Store,
+        keys: Option<InternalKeys>,
+        is_complete: bool,
+    ) -> Result<Predecessor, SnapshotError> {
+        let cluster =
+            ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
         let knows_tokens = keys.is_some();
         let cluster_ids = [cluster.id, cluster.restored_from];
-        Ok(Some(Predecessor {
+        Ok(Predecessor {
             cluster,
             membership: store.membership().clone(),
             revision: store.revision(),
@@ -50,7 +66,7 @@ impl Predecessor {
             is_damaged: !is_complete || !knows_tokens,
             knows_tokens,
             applied: store.applied(),
-        }))
+        })
     }
 
     /// Decodes the response of a member of cluster `id`.

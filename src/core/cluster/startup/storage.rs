@@ -21,7 +21,7 @@ use solder_replica::boot::{self, BootError, BootOptions, FoundStore, OpenedStora
 use solder_wal::{self as wal, Disk, Recovered, StoreCheckpoint, WalError};
 
 use super::database::{Content, Database, Opener};
-use crate::board::open_error::OpenError;
+use crate::board::open_error::{OpenError, lost_wal_advice};
 use crate::board::repair_log::{Evidence, RepairLog};
 use crate::threads::saved_access::{AccessRules, SavedAccess};
 use crate::threads::token_feed::{self, TokenRow};
@@ -54,7 +54,7 @@ impl Opener<'_> {
             auto_repair: options.recovery.auto_repair,
         };
         let mut opened = boot::open(found, backend, disk, &boot_options, &mut fastrand::Rng::new())
-            .map_err(|error| self.explain(error))?;
+            .map_err(|error| self.explain(error, access.rules()))?;
         self.record_store(&opened);
 
         if self.has_given_up_entries(&opened, &access) {
@@ -110,13 +110,12 @@ impl Opener<'_> {
         }
     }
 
-    fn explain(&self, error: BootError) -> OpenError {
+    fn explain(&self, error: BootError, saved: Option<&AccessRules>) -> OpenError {
         match error {
-            BootError::Wal(WalError::Damaged(damage)) => OpenError::LostWal {
-                damage,
-                data_dir: self.dir.path().to_owned(),
-                auto_repair: self.options.recovery.auto_repair,
-            },
+            BootError::Wal(WalError::Damaged(damage)) => {
+                let has_others = saved.is_none_or(|saved| saved.membership.members().count() > 1);
+                OpenError::LostWal { damage, fix: lost_wal_advice(self.options, has_others) }
+            }
             BootError::Wal(error) => error.into(),
             BootError::Gap(gap) => gap.into(),
         }
@@ -133,7 +132,8 @@ impl Opener<'_> {
         }
     }
 
-    /// After `solder wal salvage`, the saved rules may come from entries that no member has.
+    /// If the only voter has lost the end of its WAL, the saved rules may come from entries that no
+    /// member has.
     fn has_given_up_entries<D: Disk>(
         &self,
         opened: &OpenedStorage<D>,

@@ -71,6 +71,10 @@ impl RunningConfig {
         RunningConfig { sources, hooks, has_root_copy, fallback_reason }
     }
 
+    pub(super) fn sources(&self) -> &Sources {
+        &self.sources
+    }
+
     pub(super) fn report_fallback(&self, status: &ServiceStatus) {
         if let Some(reason) = &self.fallback_reason {
             status.report(fallback_condition(reason));

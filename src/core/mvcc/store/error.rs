@@ -16,8 +16,8 @@ pub enum StoreError {
     /// The stored data is corrupt.
     #[error(
         "store: damaged: {what}. In a cluster, start Solder normally, and it copies the store \
-         from another member. On a single board, restore a backup, or save the readable data with \
-         `solder snapshot salvage FILE --data-dir DIR`"
+         from another member. On a single board, restore a backup, or keep the readable data with \
+         `sudo solder recover`"
     )]
     Corrupt { what: String },
     /// The data was written by an incompatible build: another format, word size or page size.

@@ -49,8 +49,8 @@ pub enum SystemctlError {
     #[error("systemctl {verb}: {stderr}")]
     Failed { verb: String, stderr: String },
     #[error(
-        "a restore was interrupted, so the service does not start. Repeat `sudo solder restore` \
-         or `sudo solder join --from-backup` with the same full backup"
+        "a restore was interrupted, so the server does not start. Repeat `solder restore` or \
+         `solder join --from-backup` with the same full backup"
     )]
     UnfinishedRestore,
 }
@@ -183,7 +183,7 @@ pub fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Conditio
     }
 }
 
-fn is_local_endpoint(endpoint: &str) -> bool {
+pub fn is_local_endpoint(endpoint: &str) -> bool {
     let Ok(endpoint) = Endpoint::parse_with_unix_sockets(endpoint) else { return false };
     endpoint.name() == "localhost" || endpoint.name().parse().is_ok_and(is_own_address)
 }

@@ -5,7 +5,7 @@
 //!   store --begin, next_chunk--> stream .. sha256 = file --verify--> summary
 //!                                                     \--restore--> data directory
 //!   data directory --save_offline--> file
-//!   damaged data directory --Salvage--> file
+//!   damaged data directory --Salvage--> a new store, or a file
 //!
 //!   file     | "SolderSn" | version | blocks | zeros, up to a multiple of 512 | sha256 |
 //!            | 8          | 4       | ..     | 0 to 511                       | 32     |

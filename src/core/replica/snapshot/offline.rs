@@ -28,14 +28,7 @@ pub fn save_offline(
     out: &Path,
     scope: SnapshotScope,
 ) -> Result<SnapshotSummary, SnapshotError> {
-    save_store(&open(dir)?, out, scope)
-}
-
-pub(super) fn save_store(
-    store: &Store,
-    out: &Path,
-    scope: SnapshotScope,
-) -> Result<SnapshotSummary, SnapshotError> {
+    let store = &open(dir)?;
     let cursor = SnapshotCursor::begin(store, scope)?;
     if out.exists() {
         return Err(SnapshotError::Exists { path: out.to_path_buf() });
@@ -58,9 +51,16 @@ pub fn stream_offline(
     name: &Path,
     scope: SnapshotScope,
 ) -> Result<(), SnapshotError> {
-    let store = open(dir)?;
-    let cursor = SnapshotCursor::begin(&store, scope)?;
-    write_with_checksum(&store, cursor, out, name)
+    stream_store(&open(dir)?, out, name, scope)
+}
+
+pub(super) fn stream_store(
+    store: &Store,
+    out: &mut impl Write,
+    name: &Path,
+    scope: SnapshotScope,
+) -> Result<(), SnapshotError> {
+    write_with_checksum(store, SnapshotCursor::begin(store, scope)?, out, name)
 }
 
 /// Writes a snapshot to `partial`. The file gets the name `out` only when it is complete, synced

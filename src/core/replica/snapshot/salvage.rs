@@ -1,58 +1,66 @@
-//! Saves the readable part of a damaged data directory as a snapshot, without changing it.
+//! Rebuilds a store from what is readable in a damaged data directory, without changing that
+//! directory.
 //!
-//! The data first goes into a temporary store, in `FILE.salvage` next to the snapshot. All entries
-//! of the WAL are applied to it, committed or not, as `--force-new-cluster` would do.
+//! The entries of the WAL are applied up to any damage, committed or not, as `--force-new-cluster`
+//! would do. Entries after a lost entry cannot be kept, because they would get other revisions, and
+//! their transactions could take the other branch.
 
-use std::fs;
-use std::io::ErrorKind;
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use solder_base::system::{act_as_owner, with_suffix};
-use solder_base::types::{Bytes, Entry};
-use solder_mvcc::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
-use solder_wal::{self as wal, Recovered, StoreCheckpoint, WalDirectory};
+use solder_base::system::act_as_owner;
+use solder_base::types::{Bytes, Command, Entry, Payload, TxnOp, TxnRequest};
+use solder_mvcc::store::{
+    Lmdb, LmdbOptions, Loss, Remains, Salvaged, Store, StoreError, StoreOutline,
+};
+use solder_wal::{self as wal, DiscardedEntries, Recovered, StoreCheckpoint, WalDirectory};
 
-use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
+use super::{SnapshotError, SnapshotScope, offline};
 
-/// Salvaged data that is not saved yet.
+/// A store with the salvaged data. Its directory is deleted on drop, unless it is kept.
 pub struct Salvage {
     salvaged: Salvaged,
-    out: PathBuf,
-    _scratch: ScratchDir,
+    scratch: ScratchDir,
 }
 
 impl Salvage {
-    /// Reads the data directory `dir`, for a snapshot in the new file `out`. With `keep_doubtful`,
-    /// it includes the keys that may have been changed or deleted.
+    /// Reads the data directory `dir`, and builds the store in the new directory `out`. With
+    /// `keep_doubtful`, it includes the keys that may have been changed or deleted.
     pub fn read(dir: &Path, out: &Path, keep_doubtful: bool) -> Result<Salvage, SnapshotError> {
-        if out.exists() {
-            return Err(SnapshotError::Exists { path: out.to_owned() });
-        }
         let is_out_inside = is_inside(out, dir);
         let owner =
             act_as_owner(dir).map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
         let remains = open_remains(dir)?;
         let (outline, _) = remains.outline();
         let log = read_wal(&dir.join("wal"), &outline);
+        let lost_writes = lost_writes(&dir.join("wal"), &outline);
 
-        // Elsewhere, only root may be able to create the temporary store.
+        // Elsewhere, only root may be able to create the store.
         if !is_out_inside {
             drop(owner);
         }
-        let scratch = ScratchDir::create(with_suffix(out, ".salvage"))?;
-        let backend = Arc::new(Lmdb::open(&scratch.0, &LmdbOptions::default())?);
+        let scratch = ScratchDir::create(out)?;
+        let backend = Arc::new(Lmdb::open(out, &LmdbOptions::default())?);
         let entries = log.as_ref().map(|log| log.entries.as_slice());
         let mut salvaged = Salvaged::build(&remains, entries, backend, keep_doubtful)?;
         if log.is_some_and(|log| log.loss.is_some()) {
             salvaged.losses.push(Loss::LaterChanges { after: salvaged.store.revision() });
         }
-        Ok(Salvage { salvaged, out: out.to_owned(), _scratch: scratch })
+        salvaged.losses.extend(lost_writes);
+        Ok(Salvage { salvaged, scratch })
     }
 
-    /// Empty if the snapshot has everything.
+    /// Empty if the store has everything.
     pub fn losses(&self) -> &[Loss] {
         &self.salvaged.losses
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.salvaged.store
     }
 
     /// Adds a write that the damaged store has missed.
@@ -60,9 +68,55 @@ impl Salvage {
         Ok(self.salvaged.put(key, value)?)
     }
 
-    pub fn save(&self, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {
-        offline::save_store(&self.salvaged.store, &self.out, scope)
+    /// Writes a snapshot with all keys. `name` describes `out` in errors.
+    pub fn write_snapshot(&self, out: &mut impl Write, name: &Path) -> Result<(), SnapshotError> {
+        offline::stream_store(self.store(), out, name, SnapshotScope::Full)
     }
+
+    /// Closes the store, and leaves it in its directory.
+    pub fn keep(mut self) -> Result<(), SnapshotError> {
+        self.salvaged.flush()?;
+        self.scratch.0 = None;
+        Ok(())
+    }
+}
+
+/// Describes the entries that neither the database nor the usable part of the WAL has.
+fn lost_writes(wal_dir: &Path, store: &StoreOutline) -> Vec<Loss> {
+    let Ok(mut disk) = WalDirectory::open_read_only(wal_dir) else { return Vec::new() };
+    // If not even this works, `Loss::LaterChanges` is all that is known.
+    let discarded = DiscardedEntries::find(&mut disk, checkpoint_of(store)).unwrap_or_default();
+
+    let mut keys = BTreeSet::new();
+    for entry in discarded.readable.values() {
+        let Payload::Command { data, .. } = &entry.payload else { continue };
+        match Command::decode_authorized(data) {
+            Ok((Command::Put(put), _)) => _ = keys.insert(put.key),
+            Ok((Command::DeleteRange(delete), _)) => _ = keys.insert(delete.range.key),
+            Ok((Command::Txn(txn), _)) => add_written_keys(&txn, &mut keys),
+            _ => {}
+        }
+    }
+
+    let count = discarded.unreadable;
+    let unreadable = (count > 0).then_some(Loss::UnreadableEntries { count });
+    unreadable.into_iter().chain(keys.into_iter().map(|key| Loss::Change { key })).collect()
+}
+
+/// Includes both branches, because the result of the comparisons is unknown.
+fn add_written_keys(txn: &TxnRequest, keys: &mut BTreeSet<Bytes>) {
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            TxnOp::Range(_) => {}
+            TxnOp::Put(put) => _ = keys.insert(put.key.clone()),
+            TxnOp::DeleteRange(delete) => _ = keys.insert(delete.range.key.clone()),
+            TxnOp::Txn(nested) => add_written_keys(nested, keys),
+        }
+    }
+}
+
+fn checkpoint_of(store: &StoreOutline) -> StoreCheckpoint<'_> {
+    StoreCheckpoint { applied: store.applied.index, catching_up: false, members: &store.membership }
 }
 
 fn is_inside(file: &Path, dir: &Path) -> bool {
@@ -75,7 +129,7 @@ fn open_remains(dir: &Path) -> Result<Remains, SnapshotError> {
     let db = dir.join("db");
     let what = match Remains::open(&db) {
         Ok(remains) if !remains.is_catching_up() => return Ok(remains),
-        Ok(_) => "the store is catching up: save the snapshot from another member",
+        Ok(_) => "the store is only a part of a copy from another board. Recover on another board",
         Err(StoreError::Corrupt { .. }) => "no part of the store can be salvaged. Restore a backup",
         Err(StoreError::Io { error, .. }) if error.kind() == ErrorKind::NotFound => {
             "no store found. Check that this is a data directory"
@@ -97,10 +151,9 @@ pub fn entries_after(wal_dir: &Path, database: &StoreOutline) -> Option<Vec<Entr
 /// Returns the log from the database's last entry up to any damage. `None`: all of that is lost.
 fn read_wal(dir: &Path, store: &StoreOutline) -> Option<Recovered> {
     let mut disk = WalDirectory::open_read_only(dir).ok()?;
-    let applied = store.applied.index;
-    let checkpoint = StoreCheckpoint { applied, catching_up: false, members: &store.membership };
-    let (header, mut recovered) = wal::peek_despite_loss(&mut disk, checkpoint).ok()??;
-    if header.cluster != store.cluster || recovered.start.index > applied {
+    let (header, mut recovered) =
+        wal::peek_despite_loss(&mut disk, checkpoint_of(store)).ok()??;
+    if header.cluster != store.cluster || recovered.start.index > store.applied.index {
         return None;
     }
 
@@ -112,24 +165,26 @@ fn read_wal(dir: &Path, store: &StoreOutline) -> Option<Recovered> {
     if is_all_lost { None } else { Some(recovered) }
 }
 
-/// A new directory, which is removed on drop.
-struct ScratchDir(PathBuf);
+/// A new directory, which is removed on drop unless it is `None` by then.
+struct ScratchDir(Option<PathBuf>);
 
 impl ScratchDir {
-    fn create(path: PathBuf) -> Result<ScratchDir, SnapshotError> {
-        match fs::create_dir(&path) {
-            Ok(()) => Ok(ScratchDir(path)),
+    fn create(path: &Path) -> Result<ScratchDir, SnapshotError> {
+        match DirBuilder::new().mode(0o700).create(path) {
+            Ok(()) => Ok(ScratchDir(Some(path.to_owned()))),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                Err(SnapshotError::Exists { path })
+                Err(SnapshotError::Exists { path: path.to_owned() })
             }
-            Err(error) => Err(SnapshotError::io(&path, "cannot be created", error)),
+            Err(error) => Err(SnapshotError::io(path, "cannot be created", error)),
         }
     }
 }
 
 impl Drop for ScratchDir {
     fn drop(&mut self) {
-        // If this fails, the next attempt names the directory.
-        let _ = fs::remove_dir_all(&self.0);
+        if let Some(path) = &self.0 {
+            // If this fails, the next attempt removes or names the directory.
+            let _ = fs::remove_dir_all(path);
+        }
     }
 }

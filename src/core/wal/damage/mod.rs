@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | *Covered*: the store and the rest of the WAL prove that nothing is lost | `Wal::open` reports it once, and replaces the files | `coverage`, `replacement` |
 //! | One flipped bit in a batch | The checksums locate it, so it is covered | `broken_batch` |
-//! | Entries or a vote may be lost | `Wal::open` fails. `Wal::open_for_repair` and salvage keep the log before the damage | `holes`, `members`, `salvage` |
+//! | Entries or a vote may be lost | `Wal::open` fails. `Wal::open_for_repair` and `peek_despite_loss` keep the log before the damage | `holes`, `members`, `discarded` |
 //! | A lost header, file or block | What is readable is kept, and the rest is a hole | `lost_segments`, `padded_disk` |
 //! | Found while the WAL is open | A new segment and a flush of the store cover it | `check` |
 //!
@@ -25,16 +25,16 @@
 mod broken_batch;
 mod check;
 mod coverage;
+mod discarded;
 mod holes;
 pub(crate) mod lost_segments;
 mod members;
 mod padded_disk;
 mod replacement;
-mod salvage;
 
 pub use self::check::{CheckStatus, WalCheck};
 pub(crate) use self::coverage::Coverage;
+pub use self::discarded::DiscardedEntries;
 pub use self::holes::peek_correction;
 pub(crate) use self::padded_disk::PaddedDisk;
 pub(crate) use self::replacement::Replacement;
-pub use self::salvage::{DiscardedEntries, Salvage, SalvagePlan};

@@ -68,11 +68,6 @@ impl Replacement {
         }
     }
 
-    /// The old files that may hold something that the store lacks.
-    pub(crate) fn needed_slots(&self) -> &[Slot] {
-        &self.old[self.expendable..]
-    }
-
     /// Returns the new segment's slot and end. After `Full`, the call may be repeated.
     pub(crate) fn execute<D: Disk>(
         &mut self,

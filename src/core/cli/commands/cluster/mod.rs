@@ -6,6 +6,8 @@ mod access_files;
 mod access_revoke;
 pub(crate) mod admin;
 mod auth_check;
+pub(crate) mod backup;
+mod board_flags;
 mod card;
 pub(crate) mod check;
 pub(crate) mod discovery;

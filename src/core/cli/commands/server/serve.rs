@@ -1,7 +1,10 @@
 //! `solder serve`: runs the server on this board until it is stopped.
 
+use solder_backup::join::PendingJoin;
+use solder_backup::server::check_restore_is_finished;
 use solder_base::logging::hide_secrets;
 use solder_cluster::board;
+use solder_cluster::board::record::UNFINISHED_RESTORE;
 use solder_config::{HostInfo, Settings, Sources};
 use solder_daemon::DEMO_PID_VAR;
 use solder_daemon::reload::Hooks;
@@ -39,12 +42,21 @@ fn prepare(
     flags: &solder_config::Flags,
     copy: Option<&ConfigCopy>,
 ) -> CliResult<(Settings, Sources)> {
-    let sources = match copy {
+    let mut sources = match copy {
         Some(copy) if copy.fallback_reason.is_some() => copy.sources.clone(),
         _ => Sources::read(flags, &HostInfo::detect(sections())?, None)?,
     };
-    let settings = sources.settings(sections())?;
+    let mut settings = sources.settings(sections())?;
     reject_second_store(flags, &settings)?;
+
+    // What `solder restore` and `solder join` have left for a plain process.
+    check_restore_is_finished(UNFINISHED_RESTORE.file(&settings.data_dir).path())?;
+    if copy.is_none()
+        && let Some(pending) = PendingJoin::take(&settings)
+    {
+        pending.apply(&mut sources);
+        settings = sources.settings(sections())?;
+    }
 
     if let Some(copy) = copy
         && let Some(path) = sources.conflict_with(&copy.sources)

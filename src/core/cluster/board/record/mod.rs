@@ -52,6 +52,7 @@ kinds! {
     PROGRAMS = "past/programs.json", Backup, Some("a renamed program counts as a new device");
     RENAMED = "past/*.renamed", Backup, Some("the renamed device may count as a new device");
     CHIPS = "past/chips.json", Backup, Some("a line may be taken for that of another chip");
+    SETTINGS = "past/settings.json", Backup, Some("the server writes it again when it starts");
     LEFT_ON = "past/*.on", Backup, None;
     TIMED = "past/*.timed", Backup, None;
 
@@ -67,6 +68,8 @@ kinds! {
     REPAIRS = "past/repair.toml", Member, Some("the count of repairs starts again");
     RESTORED = "past/restored", Member, Some("a repeated restore starts from the beginning");
     REMOVED = "past/removed.json", Member, Some("a purge warns as if the board were a member");
+    PENDING_JOIN = "past/join.json", Member, Some("`solder join` must be repeated");
+    UNFINISHED_RESTORE = "past/unfinished-restore", Member, None;
     REJECTED = "past/rejected", Member, None;
     REWINDS = "past/rewinds", Member, None;
     RESTARTS = "past/*.restarts", Member, None;
@@ -124,7 +127,7 @@ impl Kind {
         path.to_str()?.strip_prefix(prefix)?.strip_suffix(suffix)
     }
 
-    fn matches(self, path: &Path) -> bool {
+    pub fn matches(self, path: &Path) -> bool {
         path == Path::new(self.path) || self.device(path).is_some()
     }
 

@@ -8,15 +8,16 @@ use solder_backup::file::Backup;
 use solder_backup::join::from_backup::{
     Action, JoinAttempt, choose_action, is_other_cluster, read_part,
 };
-use solder_backup::join::invitation;
-use solder_backup::service::roll_back;
+use solder_backup::join::{check_unused, explain_failure, invitation};
+use solder_backup::rollback::roll_back;
+use solder_backup::server::Server;
 use solder_backup::survey::running::RunningCluster;
 
-use super::{JoinArgs, JoinReport, read_url};
+use super::{JoinArgs, JoinReport, confirm_fresh, read_url};
+use crate::commands::cluster::board_flags::print_start_advice;
 use crate::commands::cluster::restore::board_report;
 use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::prompt;
-use crate::support::systemd::Unit;
 use crate::{CliResult, Format, Output, Printer, Program, Report, sections};
 
 #[derive(Serialize)]
@@ -40,15 +41,16 @@ impl Report for BackupJoinReport {
     }
 }
 
-pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) -> CliResult {
+pub(super) fn run(file: &Path, args: JoinArgs, server: Server, printer: Printer) -> CliResult {
     reject_stdin(file)?;
     let parts = Program::running().backup_parts;
-    let board = LocalBoard::find(
-        unit,
-        sections(),
-        parts,
-        &format!("join --from-backup '{}'", file.display()),
-    )?;
+    let command = format!("join --from-backup '{}'", file.display());
+    let board = LocalBoard::find(server, sections(), parts, &command)?;
+    if !args.dry_run && board.server.unit().is_none() {
+        board.server.check_replaceable(&board.settings.data_dir, &command)?;
+    }
+    let board = board.with_settings_from(file)?;
+
     let skip_hash_check = false;
     let backup = Backup::read(file, skip_hash_check, parts)?;
     let part = read_part(file, &board, args.fresh)?;
@@ -59,17 +61,29 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     let check_offline =
         || RunningCluster::find(&board.settings, &backup, ca.as_ref())?.check_name_is_free(&part);
 
-    let url_arg = args.url.or(args.discovery);
-    if args.dry_run && url_arg.is_none() {
-        check_offline()?;
-        return print_plan(&plan, Action::Join, args.dry_run, printer);
-    }
-    let (url, parsed) = read_url(url_arg)?;
-    let action = choose_action(&plan, &board.settings, unit, &parsed, args.fresh);
+    let is_static = args.is_static || part.has_static_members;
+    let has_no_url = is_static || (args.dry_run && args.url.is_none());
+    let url = if has_no_url { None } else { Some(read_url(args.url)?) };
+    let action = url
+        .as_ref()
+        .map_or(Action::Join, |(_, url)| choose_action(&plan, &board.settings, url, args.fresh));
+
     if action == Action::Join {
         check_offline()?;
-        invitation::check(&parsed)?;
-        if is_other_cluster(&board.settings, &backup, ca.as_ref(), &parsed)? {
+    }
+    if is_static
+        && !args.fresh
+        && !args.dry_run
+        && let Err(conflict) = check_unused(&board.settings)
+    {
+        let setup = board.server.setup(&board.settings.data_dir);
+        confirm_fresh(conflict).map_err(|error| explain_failure(&error, false, setup))?;
+    }
+    if action == Action::Join
+        && let Some((_, parsed)) = &url
+    {
+        invitation::check(parsed)?;
+        if is_other_cluster(&board.settings, &backup, ca.as_ref(), parsed)? {
             warn_of_other_cluster(file, &part.record.name);
             if !args.yes && !args.dry_run {
                 prompt::require_consent("Join anyway?", "To join anyway, pass --yes")?;
@@ -82,25 +96,35 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
 
     let mut attempt =
         JoinAttempt { installation: Installation::new(plan), replacement: None, action, ca };
-    let result = attempt.run(unit, &url, &parsed);
+    let result = attempt.run(url.as_ref().map(|(url, parsed)| (url.as_str(), parsed)));
     let JoinAttempt { installation, replacement, .. } = attempt;
     let (joined, settings) = match result {
         Ok(done) => done,
         Err(error) => {
-            return Err(roll_back(unit, replacement, Some(installation), error, "restored"));
+            return Err(roll_back(
+                &board.server,
+                replacement,
+                Some(installation),
+                error,
+                "restored",
+            ));
         }
     };
 
-    let board = installation.finish(&settings.data_dir);
-    board_report::warn(&board.warnings);
+    let report = installation.finish(&settings.data_dir);
+    board_report::warn(&report.warnings);
     let old_data =
         replacement.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
     if let Some(old) = &old_data {
         errln!("This board's old data is in {old}. Delete it when you no longer need it");
     }
-    let join = JoinReport { joined: !joined.is_forming, message: joined.message, old_data };
-    printer
-        .print_change(&BackupJoinReport { join, dry_run: false, action, board: Some(board) }, true)
+    let join = JoinReport { joined: !joined.is_pending, message: joined.message, old_data };
+    let report = BackupJoinReport { join, dry_run: false, action, board: Some(report) };
+    printer.print_change(&report, true)?;
+    if !is_static {
+        print_start_advice(&board.server);
+    }
+    Ok(())
 }
 
 fn warn_of_other_cluster(file: &Path, name: &str) {

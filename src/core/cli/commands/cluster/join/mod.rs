@@ -7,16 +7,18 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 use solder_backup::join::{
-    ConfigFiles, JoinError, Joined, Membership, explain_failure, invitation, issuing_ca, join,
-    membership, roll_back,
+    ConfigFiles, JoinError, Joined, Membership, PendingJoin, check_unused, explain_failure,
+    invitation, issuing_ca, join, membership, prepare, roll_back,
 };
+use solder_backup::rollback;
+use solder_backup::server::Server;
 use solder_cluster::join::{Discovery, JoinUrl};
+use solder_cluster::remedy::Setup;
 
+use super::board_flags::{BoardFlags, print_start_advice};
 use crate::support::prompt;
 use crate::support::systemd::Unit;
-use crate::{
-    CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, Status, sections,
-};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, sections};
 
 const ADMITTED_ADVICE: &str = "The cluster has admitted this board. To finish the join, fix the \
     problem and run `sudo systemctl restart solder`\n\
@@ -41,22 +43,29 @@ pub(crate) struct JoinArgs {
     /// running member of the URL's cluster keeps its data.
     #[arg(long)]
     fresh: bool,
-    /// Take the place of the board that made this file with 'solder backup --full'. This board gets
+    /// Take the place of the board that made this file with 'solder backup'. This board gets
     /// its name, files, services, drains and units, and joins as with --replace. A board that is
     /// set up under another name also needs --fresh.
     #[arg(long, value_name = "FILE", conflicts_with = "replace")]
     from_backup: Option<PathBuf>,
-    /// Verify the backup and show what would change. The URL is optional.
-    #[arg(long, requires = "from_backup")]
+    /// Prepare the board for 'solder member add', in a cluster with a static member list. This needs
+    /// no URL, and leaves the server stopped.
+    #[arg(long = "static", conflicts_with_all = ["url", "discovery", "replace"])]
+    is_static: bool,
+    /// Show what would change, and verify the backup. The URL is optional.
+    #[arg(long)]
     dry_run: bool,
     /// Join with the backup even if the URL's cluster is not the backup's cluster.
     #[arg(long, short, requires = "from_backup")]
     yes: bool,
+    #[command(flatten)]
+    board: BoardFlags,
 }
 
 #[derive(Serialize)]
 struct JoinReport {
-    /// False if the board has started a new cluster, which waits for more boards.
+    /// False if the board joins at its next start, or has started a cluster that waits for more
+    /// boards.
     joined: bool,
     message: String,
     /// The directory to which the board's previous data was moved.
@@ -75,31 +84,116 @@ impl Report for JoinReport {
 }
 
 pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
-    let replaces = args.replace.take();
-    let Some(unit) = Unit::find() else {
-        return Err(no_service_error(replaces.as_deref()));
-    };
+    let server = args.board.find_server()?;
+    args.url = args.url.or(args.discovery.take());
     if let Some(file) = args.from_backup.take() {
-        return from_backup::run(&file, args, &unit, printer);
+        return from_backup::run(&file, args, server, printer);
     }
 
-    let url_arg = args.url.or(args.discovery);
-    let mut files = ConfigFiles::open(&unit, sections())?;
+    match server.unit() {
+        _ if args.dry_run => preview(&server, args, printer),
+        Some(unit) if !args.is_static => join_now(&server, unit, args, printer),
+        _ => join_at_next_start(&server, args, printer),
+    }
+}
 
+fn preview(server: &Server, args: JoinArgs, printer: Printer) -> CliResult {
+    let settings = server.settings(sections())?;
+    let url = args.url.map(|url| read_url(Some(url))).transpose()?;
+    let is_member = match (&url, server.unit()) {
+        (Some((_, url)), Some(unit)) => {
+            let membership = membership::check(unit, sections(), url, None, args.fresh);
+            matches!(membership, Membership::Member(_))
+        }
+        _ => false,
+    };
+    let keeps_data = is_member
+        || (!args.fresh
+            && url
+                .as_ref()
+                .is_some_and(|(_, url)| invitation::may_be_member(server, sections(), url)));
+    if let Some((_, url)) = url.filter(|_| !keeps_data) {
+        invitation::check(&url)?;
+    }
+
+    let outcome = if keeps_data {
+        "This board would keep its data".to_owned()
+    } else {
+        format!(
+            "The cluster's data would replace the keys, users and access tokens in {}, which would \
+             move to a backup. The board would keep its devices, limits and services",
+            settings.data_dir.display()
+        )
+    };
+    let message = format!("{outcome}\nNothing was changed, because this is a dry run");
+    printer.print(&JoinReport { joined: is_member, message, old_data: None })
+}
+
+/// For a plain process, and for a member of a static list.
+fn join_at_next_start(server: &Server, args: JoinArgs, printer: Printer) -> CliResult {
+    let settings = server.settings(sections())?;
+    let dir = &settings.data_dir;
+    let flags = [(args.fresh, " --fresh"), (args.is_static, " --static")];
+    let flags = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
+    let replace = args.replace.iter().map(|name| format!(" --replace '{name}'"));
+    server.check_replaceable(
+        dir,
+        &format!("join{}{}", String::from_iter(flags), String::from_iter(replace)),
+    )?;
+
+    let mut pending = None;
+    let mut keeps_data = false;
+    if !args.is_static {
+        let (url, parsed) = read_url(args.url)?;
+        pending.insert(PendingJoin { url, replaces: args.replace }).check(server, sections())?;
+        keeps_data = !args.fresh && invitation::may_be_member(server, sections(), &parsed);
+        if !keeps_data {
+            invitation::check(&parsed)?;
+        }
+    }
+    if !args.fresh
+        && !keeps_data
+        && let Err(conflict) = check_unused(&settings)
+    {
+        confirm_fresh(conflict)
+            .map_err(|error| explain_failure(&error, false, server.setup(dir)))?;
+    }
+
+    let parts = Program::running().backup_parts;
+    let backup = prepare(server, dir, parts, pending.as_ref(), keeps_data)
+        .map_err(|error| rollback::roll_back(server, None, None, error, "changed"))?;
+    let old_data =
+        backup.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
+    print_result(Joined::at_next_start(args.is_static), old_data, true, printer)?;
+
+    if keeps_data {
+        errln!(
+            "It keeps its data. If its cluster was recovered or restored, repeat this with --fresh"
+        );
+    }
+    if !args.is_static {
+        print_start_advice(server);
+    }
+    Ok(())
+}
+
+fn join_now(server: &Server, unit: &Unit, args: JoinArgs, printer: Printer) -> CliResult {
+    let JoinArgs { url: url_arg, replace: replaces, .. } = args;
+    let mut files = ConfigFiles::open(unit, sections())?;
     let (url, parsed) = read_url(url_arg)?;
 
     let mut is_fresh = args.fresh;
-    match membership::check(&unit, sections(), &parsed, replaces.as_deref(), is_fresh) {
+    match membership::check(unit, sections(), &parsed, replaces.as_deref(), is_fresh) {
         Membership::Member(joined) => return print_result(joined, None, false, printer),
         Membership::OtherCluster if !is_fresh => {
             confirm_fresh(JoinError::other_cluster())
-                .map_err(|error| explain_failure(&error, false))?;
+                .map_err(|error| explain_failure(&error, false, Setup::Service))?;
             is_fresh = true;
         }
         Membership::OtherCluster | Membership::NeedsJoin => {}
     }
 
-    if is_fresh || !invitation::may_be_member(&unit, sections(), &parsed) {
+    if is_fresh || !invitation::may_be_member(server, sections(), &parsed) {
         invitation::check(&parsed)?;
     }
 
@@ -107,7 +201,7 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
     let old_ca = issuing_ca(&settings);
     let mut backup = None;
     match join(
-        &unit,
+        unit,
         &settings,
         Program::running().backup_parts,
         is_fresh,
@@ -131,8 +225,8 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
         }
         Err(error) => {
             let had_backup = backup.is_some();
-            roll_back(&unit, &files, backup)?;
-            Err(explain_failure(&error, had_backup))
+            roll_back(unit, &files, backup)?;
+            Err(explain_failure(&error, had_backup, Setup::Service))
         }
     }
 }
@@ -158,7 +252,7 @@ fn print_result(
     changed: bool,
     printer: Printer,
 ) -> CliResult {
-    let report = JoinReport { joined: !joined.is_forming, message: joined.message, old_data };
+    let report = JoinReport { joined: !joined.is_pending, message: joined.message, old_data };
     printer.print_change(&report, changed)?;
     if let Some(old) = &report.old_data {
         errln!("This board's old data is in {old}. Delete it when you no longer need it");
@@ -177,17 +271,4 @@ fn confirm_fresh(conflict: JoinError) -> Result<(), JoinError> {
         // There is no terminal on which to ask.
         None => Err(conflict),
     }
-}
-
-/// The error for a board without the service. It shows how to join with `solder serve`.
-fn no_service_error(replaces: Option<&str>) -> CliError {
-    let replace = replaces.map(|name| format!(" --replace '{name}'")).unwrap_or_default();
-    CliError::new(
-        Status::BadConnection,
-        format!(
-            "Solder does not run as a service here. To join, start the server with the URL:\n  \
-             solder serve --discovery 'URL'{replace}"
-        ),
-    )
-    .with_code(ErrorCode::Unsupported)
 }

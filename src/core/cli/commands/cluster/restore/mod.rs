@@ -12,13 +12,14 @@ use clap::Args;
 use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan};
 use solder_backup::file::Backup;
 use solder_backup::restore::{RestoreAttempt, RestoreSummary, RestoredBoard};
-use solder_backup::service::{require_root, roll_back};
+use solder_backup::rollback::roll_back;
 use solder_backup::survey::running::RunningCluster;
 use solder_backup::{ca_copy, revision};
-use solder_cluster::remedy::Remedy;
+use solder_cluster::remedy::{Remedy, Setup};
 
+use super::board_flags::{BoardFlags, print_start_advice};
 use crate::support::prompt;
-use crate::support::systemd::{Unit, poll};
+use crate::support::systemd::poll;
 use crate::{
     CliError, CliResult, ErrorCode, Format, Output, Printer, Program, Report, child, sections,
 };
@@ -28,7 +29,7 @@ pub(crate) struct RestoreArgs {
     /// A file from 'solder backup' or 'etcdctl snapshot save'. If FILE.authority exists,
     /// the cluster's CA is restored too.
     file: PathBuf,
-    /// Verify the file and show what would change. The service keeps running.
+    /// Verify the file and show what would change. The server keeps running.
     #[arg(long)]
     dry_run: bool,
     /// Start a second cluster, even if the backup's cluster still has a quorum.
@@ -61,27 +62,24 @@ pub(crate) struct RestoreArgs {
     /// Accept a snapshot whose checksum is missing or wrong.
     #[arg(long)]
     skip_hash_check: bool,
+    #[command(flatten)]
+    board: BoardFlags,
 }
 
 pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
     let file = &args.file;
     super::snapshot::reject_stdin(file)?;
 
-    let Some(unit) = Unit::find() else {
-        return Err(CliError::other(format!(
-            "Solder does not run as a service here. To create a data directory from the snapshot, \
-             run\n  solder snapshot restore '{}' --data-dir DIR",
-            file.display()
-        ))
-        .with_code(ErrorCode::Unsupported));
-    };
     let command = format!("restore '{}'", file.display());
     let parts = Program::running().backup_parts;
-    let board = LocalBoard::find(&unit, sections(), parts, &command)?;
-    let settings = &board.settings;
+    let mut board = LocalBoard::find(args.board.find_server()?, sections(), parts, &command)?;
     if !args.dry_run {
-        require_root(&unit, &settings.data_dir, &command)?;
+        board.server.check_replaceable(&board.settings.data_dir, &command)?;
     }
+    if !args.data_only {
+        board = board.with_settings_from(file)?;
+    }
+    let LocalBoard { server, settings, .. } = &board;
 
     let backup = Backup::read(file, args.skip_hash_check, parts)?;
     let part = BoardPart::read_for(&board, file)?;
@@ -91,8 +89,8 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
 
     let part = part.filter(|part| !args.data_only && takes_part(&board, part));
     if part.is_none() {
-        unit.check_no_unfinished_restore()?;
-        unit.settings(sections())?;
+        server.check_no_unfinished_restore(&settings.data_dir)?;
+        server.settings(sections())?;
     }
 
     let running = RunningCluster::find(settings, &backup, saved_ca.as_ref())?;
@@ -100,7 +98,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         running.check_name_is_free(part)?;
     }
     if !args.new_cluster {
-        check_remedy(running.remedy(file), args)?;
+        check_remedy(running.remedy(file), server.setup(&settings.data_dir), args)?;
     }
 
     let plan =
@@ -111,7 +109,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         bump_revision: args.bump_revision,
         prompt: tokens::prompt_until_valid,
         parts,
-        unit: &unit,
+        server,
         settings: settings.clone(),
         backup: &backup,
         saved_ca,
@@ -132,27 +130,22 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
 }
 
 /// Stops a restore that would split a cluster, and asks if a recovery would keep more data.
-fn check_remedy(remedy: Remedy<'_>, args: &RestoreArgs) -> CliResult {
-    let static_steps = match remedy {
-        Remedy::RejoinStatic { .. } => {
-            ". Remove the old member first. With a full backup, `sudo solder join --from-backup \
-             FILE` lists the steps that keep its devices"
-        }
-        _ => "",
-    };
+fn check_remedy(remedy: Remedy<'_>, setup: Setup<'_>, args: &RestoreArgs) -> CliResult {
     match remedy {
         Remedy::Restore | Remedy::Stay => Ok(()),
         Remedy::Rejoin { .. } | Remedy::RejoinStatic { .. } => Err(CliError::other(format!(
             "the backup's cluster is running and has a quorum, so a restore would split it. \
              Nothing was changed\n\
-             To replace a board's SD card, {remedy} here{static_steps}\n\
-             To start a second cluster with the backup's data anyway, pass --new-cluster"
+             To replace a board's SD card, {} here\n\
+             To start a second cluster with the backup's data anyway, pass --new-cluster",
+            remedy.advice(setup)
         ))
         .with_code(ErrorCode::Rejected)),
         Remedy::Recover { on } => {
             errln!(
                 "Warning: {on} is running without a quorum. To keep its writes since the backup, \
-                 {remedy}, and let this board join it"
+                 {}, and let this board join it",
+                remedy.advice(setup.elsewhere())
             );
             if args.yes || args.dry_run {
                 return Ok(());
@@ -178,9 +171,7 @@ fn takes_part(board: &LocalBoard, part: &BoardPart) -> bool {
 fn confirm_installation(plan: &PartPlan) -> CliResult {
     let question = format!(
         "The backup contains the files and units of {}, which may run as root. Install them only if \
-         you made the file with `sudo solder backup --full` or its timer.\n\
-         Outputs without safety settings will return to their levels in the backup, unless they \
-         are off now.\nInstall them?",
+         you made the file with `solder backup` on a board, or with its timer.\nInstall them?",
         plan.part.record.name.escape_debug()
     );
     if prompt::confirm(&question) != Some(false) {
@@ -202,7 +193,9 @@ fn run_or_roll_back(
     // running server's tokens are the right ones to offer only if the backup is from its cluster.
     let mut choice = args.accesses.clone();
     let is_own_backup = attempt.backup.lists_board(&attempt.settings.data_dir);
-    if attempt.unit.is_running && (is_own_backup || choice.is_some()) {
+    if attempt.server.unit().is_some_and(|unit| unit.is_running)
+        && (is_own_backup || choice.is_some())
+    {
         let client = poll::client(&attempt.settings)?;
         choice = tokens::prompt_early(choice, &client, attempt.backup.token_names())?;
     }
@@ -210,11 +203,11 @@ fn run_or_roll_back(
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let mut signals = child::stop_signals()?;
     let result = attempt.run(choice, &mut signals);
-    let RestoreAttempt { unit, settings, installation, replacement, .. } = attempt;
+    let RestoreAttempt { server, settings, installation, replacement, .. } = attempt;
     let mut restored = match result {
         Ok(restored) => restored,
         Err(error) => {
-            return Err(roll_back(unit, replacement, installation, error, "restored"));
+            return Err(roll_back(server, replacement, installation, error, "restored"));
         }
     };
 
@@ -222,7 +215,9 @@ fn run_or_roll_back(
     report.board = installation.map(|installation| installation.finish(&settings.data_dir));
     report.old_data =
         replacement.and_then(|old| old.commit(sections())).map(|old| old.display().to_string());
-    print_result(&restored, printer)
+    print_result(&restored, printer)?;
+    print_start_advice(server);
+    Ok(())
 }
 
 impl Report for RestoreSummary {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use solder_backup::file::BackupFile;
 use solder_backup::restore::RestoreOutcome;
 use solder_base::types::AuthState;
-use solder_cluster::remedy::{self, Card, Responders, THIS_BOARD};
+use solder_cluster::remedy::{self, Card, Responders, Setup, THIS_BOARD};
 use solder_cluster::startup::ClusterSummary;
 
 use crate::Program;
@@ -172,7 +172,8 @@ impl NextSteps<'_> {
 
         if let Some(names) = self.other_boards(self.old_clusters()) {
             let how = remedy::choose(Card::Unknown, None, Responders::Successor(THIS_BOARD))
-                .with_invitations(self.settings.peers.network.is_some());
+                .with_invitations(self.settings.peers.network.is_some())
+                .advice(Setup::of(self.is_service, &self.settings.data_dir).elsewhere());
             errln!(
                 "These boards must join again: {names}. For each, {how}. Until then, boards that \
                  are still running remain a separate cluster, whose writes are lost when they join"

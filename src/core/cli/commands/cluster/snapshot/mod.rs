@@ -1,13 +1,10 @@
 //! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data
-//! directory from it. `status` and `restore` also read the snapshots of etcd. `snapshot
-//! salvage` saves what is left of a damaged data directory.
+//! directory from it. `status` and `restore` also read the snapshots of etcd.
 //!
 //! With `--with-authority`, the cluster's CA and its key are saved in, or restored from,
 //! `FILE.authority` (`ca_copy`).
 
-pub(crate) mod full;
-mod salvage;
-mod save;
+pub(super) mod save;
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +21,6 @@ use solder_cluster::startup;
 use solder_config::{ConfigError, ConflictError, Settings, member_options};
 use solder_replica::snapshot::{self, SnapshotError};
 
-use self::salvage::SnapshotSalvageArgs;
 use self::save::SnapshotSaveArgs;
 use super::restore::next_steps;
 use crate::{CliError, CliResult, Format, Output, Program, Report, Response, Session, sections};
@@ -44,18 +40,13 @@ pub(crate) enum SnapshotCommand {
     },
     /// Create a data directory from a snapshot
     ///
-    /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this
-    /// board, use 'sudo solder restore' instead.
+    /// The directory is for a member of a new cluster, as with etcdutl. To bring a board back with
+    /// its limits, services and access tokens, use 'solder restore' instead.
     ///
     /// The users and the authentication setting come from the snapshot. Access tokens and
     /// invitations are lost, unless you pass --with-authority. The command also reads the
     /// environment variables of 'solder serve'.
     Restore(Box<SnapshotRestoreArgs>),
-    /// Save the readable data of a damaged board
-    ///
-    /// Use this if no other board has the data. The command does not change the data directory. It
-    /// lists what is lost or doubtful, and in that case saves the snapshot only with --give-up.
-    Salvage(SnapshotSalvageArgs),
 }
 
 #[derive(Args)]
@@ -141,7 +132,6 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
         SnapshotCommand::Save(args) => save::run(&args, session).await,
         SnapshotCommand::Status { file } => status(&file, session),
         SnapshotCommand::Restore(args) => restore(&args, session),
-        SnapshotCommand::Salvage(args) => salvage::run(&args, session),
     }
 }
 
@@ -235,6 +225,7 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
         backup: &backup,
         settings,
         replaced: None,
+        is_service: false,
         name: options.name.clone(),
         auth: backup.cluster.auth.clone(),
         tokens,
@@ -243,7 +234,7 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     };
     next_steps::print(&outcome);
     if let Some(part) = BoardPart::read(&args.file)? {
-        errln!("The board's files were not restored. `sudo solder restore` restores them too");
+        errln!("The board's files were not restored. `solder restore` restores them too");
         if ca.is_none() && part.record.has_ca() {
             errln!("To keep the backup's CA and access tokens, restore with --with-authority");
         }

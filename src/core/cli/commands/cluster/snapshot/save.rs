@@ -1,31 +1,26 @@
-//! `backup` and `snapshot save`: write a snapshot to a file or to standard output.
+//! `snapshot save` and `backup --store-only`: write a snapshot to a file or to standard output.
 
 use std::fs::{self, File};
-use std::io::{self, IsTerminal as _};
-use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
 use solder_backup::ca_copy;
-use solder_backup::save::{check_replaceable, write_error};
+use solder_backup::save::{STDOUT, check_replaceable, open_stdout, sync_stdout, write_error};
 use solder_base::signal::within;
 use solder_base::system::{create_temporary, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_replica::snapshot::{self, SnapshotScope};
 
-use crate::{
-    CliError, CliResult, Format, Output, Progress, Report, Session, Status, error_format, go,
-    sections,
-};
+use crate::{CliError, CliResult, Format, Output, Progress, Report, Session, Status, go, sections};
 
 #[derive(Args)]
 pub(crate) struct SnapshotSaveArgs {
     /// The file to write. An existing file is replaced once the new file is complete, but never
     /// with --data-dir. With -, the snapshot goes to standard output. Check the exit status in that
     /// case, because a failed transfer leaves partial output.
-    pub(super) file: Option<PathBuf>,
+    file: Option<PathBuf>,
     /// Read this data directory directly. Stop its server first. The directory may be on a
     /// read-only SD card.
     #[arg(long, value_name = "DIR")]
@@ -37,7 +32,13 @@ pub(crate) struct SnapshotSaveArgs {
     with_authority: Option<Option<PathBuf>>,
     /// The command is `solder backup`, which does not have to behave like etcdctl.
     #[arg(skip)]
-    pub(crate) is_backup: bool,
+    is_backup: bool,
+}
+
+impl SnapshotSaveArgs {
+    pub(crate) fn for_backup(file: PathBuf, data_dir: Option<PathBuf>) -> SnapshotSaveArgs {
+        SnapshotSaveArgs { file: Some(file), data_dir, with_authority: None, is_backup: true }
+    }
 }
 
 /// The result of saving a snapshot to a file.
@@ -67,24 +68,13 @@ pub(super) async fn run(args: &SnapshotSaveArgs, session: &Session) -> CliResult
     };
 
     if is_stdout(file) {
-        save_to_stdout(args, session).await?;
+        save_to_stdout(args, session).await
     } else {
-        save_to_file(file, args, session).await?;
+        save_to_file(file, args, session).await
     }
-
-    if args.is_backup && !error_format::is_json() {
-        let secrets =
-            if args.with_authority.is_some() { "" } else { "access tokens, the CA key, " };
-        errln!(
-            "This backup has only the store. It leaves out {secrets}config files, and the \
-             definitions of devices and services\n\
-             To save everything, run `sudo solder backup --full FILE` on each board"
-        );
-    }
-    Ok(())
 }
 
-pub(super) fn is_stdout(file: &Path) -> bool {
+pub(crate) fn is_stdout(file: &Path) -> bool {
     file.as_os_str() == "-" || file == Path::new("/dev/stdout")
 }
 
@@ -128,18 +118,9 @@ async fn save_to_stdout(args: &SnapshotSaveArgs, session: &Session) -> CliResult
              output. Pass a file name",
         ));
     }
-    if io::stdout().is_terminal() {
-        return Err(CliError::usage(
-            "a snapshot is binary data, and standard output is a terminal. Redirect the output, or \
-             pass a file name",
-        ));
-    }
 
-    // `Stdout` would buffer by lines, and cannot be synced.
-    let name = Path::new("standard output");
-    let unwritable = |error| write_error(name, &error);
-    let mut output = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(unwritable)?);
-
+    let name = Path::new(STDOUT);
+    let mut output = open_stdout()?;
     if let Some(data_dir) = &args.data_dir {
         let _progress = Progress::start("snapshot");
         snapshot::stream_offline(data_dir, &mut output, name, SnapshotScope::ClientVisible)?;
@@ -147,12 +128,7 @@ async fn save_to_stdout(args: &SnapshotSaveArgs, session: &Session) -> CliResult
         check_single_endpoint(args.is_backup, session)?;
         receive(&output, name, None, session).await?;
     }
-
-    // A file system may report a full disk only at the sync. A pipe cannot be synced.
-    if output.metadata().map_err(unwritable)?.is_file() {
-        output.sync_all().map_err(unwritable)?;
-    }
-    Ok(())
+    sync_stdout(&output)
 }
 
 /// etcdctl insists on a single endpoint. `solder backup` and a saved login may use any board.
@@ -201,7 +177,7 @@ async fn download(
 }
 
 /// Writes the server's snapshot to `output`. `name` describes `output` in errors.
-pub(super) async fn receive(
+pub(crate) async fn receive(
     output: &File,
     name: &Path,
     ca_proof: Option<Bytes>,

@@ -9,15 +9,14 @@ use super::page::{self, BRANCH, Fields, LARGE_VALUE, LEAF, Node, PAGE_HEADER_BYT
 use super::page_file::PageFile;
 use super::page_usage::PageUsage;
 use crate::store::damage::set_aside;
-use crate::store::lmdb::{Lmdb, VALUE_BYTES_MAX, data_path, find_lock, io_error};
-use crate::store::{FileLock, Row, StoreError, Table};
+use crate::store::lmdb::{Lmdb, VALUE_BYTES_MAX, data_path, io_error};
+use crate::store::{Row, StoreError, Table};
 
 pub(in crate::store::damage) struct DamagedFile {
     path: PathBuf,
     file: File,
     page_bytes: u64,
     pages: u64,
-    _lock: Option<FileLock>,
 }
 
 /// The place of a value in the file.
@@ -44,20 +43,19 @@ impl DamagedFile {
         dir: &Path,
         is_set_aside: bool,
     ) -> Result<Self, StoreError> {
-        let lock = find_lock(dir)?;
         let path = if is_set_aside { set_aside::path(dir) } else { data_path(dir) };
-        DamagedFile::at(path, lock)
+        DamagedFile::at(path)
     }
 
-    /// Opens the file of a database that holds the lock already.
+    /// Opens the file of a running member.
     pub(in crate::store::damage) fn of(lmdb: &Lmdb) -> Result<Self, StoreError> {
         // Without hard links, a power cut can leave only the file that was set aside.
         let [current, aside] = [data_path(lmdb.dir()), set_aside::path(lmdb.dir())];
         let path = if !current.exists() && aside.exists() { aside } else { current };
-        DamagedFile::at(path, None)
+        DamagedFile::at(path)
     }
 
-    fn at(path: PathBuf, lock: Option<FileLock>) -> Result<Self, StoreError> {
+    fn at(path: PathBuf) -> Result<Self, StoreError> {
         let file = File::open(&path).map_err(|error| io_error(&path, "cannot be read", error))?;
 
         let reader = PageFile::new(&path, &file);
@@ -71,7 +69,7 @@ impl DamagedFile {
         };
 
         let pages = reader.bytes()? / page_bytes;
-        Ok(DamagedFile { path, file, page_bytes, pages, _lock: lock })
+        Ok(DamagedFile { path, file, page_bytes, pages })
     }
 
     /// Returns the root pages that may be current, ending with the most likely.

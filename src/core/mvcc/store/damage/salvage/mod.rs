@@ -21,7 +21,8 @@ use super::pages::{DamagedFile, RootPage};
 use crate::store::state::{AppliedState, Meta, STATE_ROW, StoreState};
 use crate::store::{Lmdb, StoreError, StoreOutline, Table, format};
 
-/// A damaged database, opened for reading. It holds the lock of its directory.
+/// A damaged database, opened for reading. It takes no lock, so that an operator can examine the
+/// database of a running board, which no longer writes to it.
 pub struct Remains {
     file: DamagedFile,
     root: RootPage,

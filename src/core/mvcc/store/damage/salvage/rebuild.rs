@@ -19,7 +19,7 @@ use crate::store::{
     Table, TransferBase, TransferSlice, TransferTail, format, state,
 };
 
-const PLACEHOLDER: &[u8] = b"\xffsolder snapshot salvage: this value is omitted\xff";
+const PLACEHOLDER: &[u8] = b"\xffsolder recover: this value is omitted\xff";
 
 /// Replaces a lost lease. It gives the keys' owners time to write them again.
 const REPLACEMENT_LEASE: Lease = Lease { ttl_s: 3600, remaining_s: None };
@@ -60,21 +60,28 @@ impl Salvaged {
         let store = Store::open(backend, options)?;
         let mut salvaged = Salvaged::fill(store, remains, Some(wal), keep_doubtful)?;
 
-        let store = &mut salvaged.store;
-        while store.has_pending()
-            && let Some(job) = store.start_flush(Index(u64::MAX))
-        {
-            store.finish_flush(job.run(&*store.backend))?;
-        }
+        salvaged.flush()?;
 
         // Any earlier revision may show a placeholder.
         if salvaged.losses.contains(&Loss::History) {
+            let store = &mut salvaged.store;
             let mut as_of = store.flushed_as_of().clone();
             as_of.state.compacted = as_of.state.revision;
             store.write(&mut |txn| state::put_as_of(txn, &as_of))?;
             store.load()?;
         }
         Ok(salvaged)
+    }
+
+    /// Writes everything to the backend.
+    pub fn flush(&mut self) -> Result<(), StoreError> {
+        let store = &mut self.store;
+        while store.has_pending()
+            && let Some(job) = store.start_flush(Index(u64::MAX))
+        {
+            store.finish_flush(job.run(&*store.backend))?;
+        }
+        Ok(())
     }
 
     fn fill(

@@ -1,0 +1,82 @@
+//! Moves the files of a board part to the places where another server expects them.
+//!
+//! Between two services, the whole config directory moves. A plain process has no directory of its
+//! own, so only its config file and `conf.d` move, and all other files keep their paths.
+
+use std::path::{Path, PathBuf};
+
+use solder_process::systemd::UNITS_DIR;
+use solder_process::systemd::settings::ENVIRONMENT_FILE;
+use solder_process::{CliError, CliResult};
+
+use super::entry::{Entry, EntryKind};
+use super::{BoardPart, LocalBoard, NotSaved};
+
+const MAIN_FILE: &str = "solder.toml";
+const DROP_IN_DIR: &str = "conf.d";
+
+impl BoardPart {
+    /// Where the main config file was, if the backup has one or has its drop-ins.
+    pub(super) fn saved_config_file(&self) -> Option<PathBuf> {
+        let file = self.config_file.clone().unwrap_or_else(|| self.config_dir.join(MAIN_FILE));
+        let is_saved = self.entries.iter().any(|entry| entry.path == file);
+        (is_saved || self.has_drop_ins()).then_some(file)
+    }
+
+    fn has_drop_ins(&self) -> bool {
+        let dir = self.config_dir.join(DROP_IN_DIR);
+        self.entries.iter().any(|entry| entry.path.parent() == Some(&dir))
+    }
+
+    pub(super) fn relocate(&mut self, board: &LocalBoard) -> CliResult {
+        let saved_file = self.saved_config_file();
+        let own_file = board.sources.config_path();
+        if !board.is_service() && self.has_drop_ins() && board.sources.drop_in_directory().is_none()
+        {
+            return Err(CliError::usage(format!(
+                "the backup has files in {DROP_IN_DIR}, which Solder reads only next to a config \
+                 file named {MAIN_FILE}. Pass such a file with --config-file"
+            )));
+        }
+
+        let moves_all = board.is_service() && self.config_file.is_none();
+        for entry in self.entries.iter_mut().chain(&mut self.rendered) {
+            if !moves_all
+                && let Some(own) = own_file.filter(|_| saved_file.as_ref() == Some(&entry.path))
+            {
+                own.clone_into(&mut entry.path);
+            } else if let Ok(relative) = entry.path.strip_prefix(&self.config_dir)
+                && (moves_all || relative.starts_with(DROP_IN_DIR))
+            {
+                entry.path = board.config_dir.join(relative);
+            }
+        }
+
+        if !board.is_service() {
+            self.leave_out_units();
+        }
+        if !moves_all {
+            self.leave_out_empty_directories();
+        }
+        Ok(())
+    }
+
+    fn leave_out_units(&mut self) {
+        let is_for_systemd = |entry: &mut Entry| {
+            let path = &entry.path;
+            entry.kind != EntryKind::Directory
+                && (path.starts_with(UNITS_DIR) || path == Path::new(ENVIRONMENT_FILE))
+        };
+        let files = self.entries.extract_if(.., is_for_systemd).map(|entry| entry.path);
+        let paths = files.chain(self.units.drain(..).map(PathBuf::from));
+        self.not_saved
+            .extend(paths.map(|path| NotSaved::new(&path, "it needs the systemd service")));
+    }
+
+    fn leave_out_empty_directories(&mut self) {
+        let all = self.entries.iter().chain(&self.rendered);
+        let files = all.filter(|entry| entry.kind != EntryKind::Directory);
+        let files: Vec<PathBuf> = files.map(|entry| entry.path.clone()).collect();
+        self.entries.retain(|entry| files.iter().any(|file| file.starts_with(&entry.path)));
+    }
+}
