@@ -217,6 +217,7 @@ fn options() -> Options {
         id: ME,
         election_ticks: 4,
         heartbeat_ticks: 1,
+        power_cut_ticks: 600,
         append_bytes_max: 400,
         window_bytes: 800,
         uncommitted_bytes_max: 2_000,

@@ -221,6 +221,11 @@ impl Peers {
         self.shared.raft.last_candidacy.set(term);
     }
 
+    /// Sets `PeerMemory::has_kept_power`. Peers learn it when they connect.
+    pub fn set_has_kept_power(&self, has_kept_power: bool) {
+        self.shared.raft.has_kept_power.set(has_kept_power);
+    }
+
     /// Sets the state that this board reports to peers: its last log entry, the voters if there are
     /// exactly two, and `PeerMemory::is_rolled_back`. Peers learn the last entry when they connect.
     /// Changes to the other two are sent immediately.

@@ -51,7 +51,7 @@ mod state;
 
 pub use additions::history::{HistoryConflict, HistoryReport};
 pub use additions::relay::{RelayMessage, RelayRequest, ReplicationStatus};
-pub use additions::rollback::PeerMemory;
+pub use additions::rollback::{PeerMemory, PowerCutWait};
 pub use message::{Envelope, Message, RejectReason};
 pub use node::{Node, Role, Status};
 pub use options::{InitialState, Options, WalLoss};

@@ -14,6 +14,8 @@ pub struct Options {
     pub election_ticks: u32,
     /// The time between two heartbeats from the leader to a voter.
     pub heartbeat_ticks: u32,
+    /// How long the voters wait for each other to boot after all of them have lost power.
+    pub power_cut_ticks: u32,
     /// The most bytes of entries in one Append (`Entry::weight_bytes`). A single larger entry is
     /// sent alone.
     pub append_bytes_max: u64,
@@ -104,6 +106,8 @@ pub struct InitialState {
     /// This board's process starts so far, ending with the current one. Empty to disable rollback
     /// detection.
     pub starts: StartHistory,
+    /// The board has lost power, and has not heard from a leader since.
+    pub has_lost_power: bool,
 }
 
 /// What the readable parts of a damaged WAL show about the data that it may have lost.

@@ -242,6 +242,7 @@ pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> 
         is_store_damaged: store.is_damaged(),
         loss: log.loss,
         starts: StartHistory::default(),
+        has_lost_power: false,
     };
     let marked = log.committed.filter(|_| keeps_log).unwrap_or_default();
     Ok(BootState { restored, log_start, committed: jobs::known_committed(store).max(marked) })

@@ -150,6 +150,7 @@ impl Replica {
     /// Applies new timeouts. The length of a tick may have changed too.
     pub fn set_timeouts(&mut self, options: &Options) {
         self.node.set_election_ticks(options.raft.election_ticks);
+        self.node.set_power_cut_ticks(options.raft.power_cut_ticks);
         self.node.set_relay_check_ticks(options.raft.relay_check_ticks);
         self.requests.set_timeout(options.request_timeout_ticks, self.now_tick);
         self.sender.set_timeouts(options);

@@ -5,7 +5,8 @@ use solder_base::types::{
     StartHistory, Term,
 };
 use solder_raft::{
-    Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, WalLoss, WriteTicket,
+    Envelope, HistoryReport, InitialState, Message, Node, Options, PeerMemory, Role, WalLoss,
+    WriteTicket,
 };
 
 const OWN_ID: NodeId = NodeId(1);
@@ -20,11 +21,12 @@ fn voters(count: u64) -> Membership {
     Membership::from_voters((1..=count).map(NodeId))
 }
 
-fn start(membership: Membership, loss: Option<WalLoss>, auto_repair: bool) -> Node {
-    let options = Options {
+fn options(auto_repair: bool) -> Options {
+    Options {
         id: OWN_ID,
         election_ticks: 10,
         heartbeat_ticks: 1,
+        power_cut_ticks: 600,
         append_bytes_max: 1000,
         window_bytes: 1000,
         uncommitted_bytes_max: 1000,
@@ -37,7 +39,10 @@ fn start(membership: Membership, loss: Option<WalLoss>, auto_repair: bool) -> No
         relay_busy_entries: 2,
         auto_repair,
         bugs: Bugs::default(),
-    };
+    }
+}
+
+fn start(membership: Membership, loss: Option<WalLoss>, auto_repair: bool) -> Node {
     let hard_state = HardState { term: LAST.term, vote: None };
     let starts = StartHistory::new([ProcessStart { number: 1, mark: 1 }]);
     let state = InitialState {
@@ -48,7 +53,28 @@ fn start(membership: Membership, loss: Option<WalLoss>, auto_repair: bool) -> No
         starts,
         ..InitialState::default()
     };
-    Node::new(options, state, fastrand::Rng::with_seed(1))
+    Node::new(options(auto_repair), state, fastrand::Rng::with_seed(1))
+}
+
+fn start_after_power_cut(membership: Membership) -> Node {
+    let state = InitialState {
+        hard_state: HardState { term: LAST.term, vote: None },
+        applied: LAST,
+        membership,
+        starts: StartHistory::new([1, 2].map(|number| ProcessStart { number, mark: number })),
+        has_lost_power: true,
+        ..InitialState::default()
+    };
+    Node::new(options(true), state, fastrand::Rng::with_seed(1))
+}
+
+/// Ticks until the node campaigns, and returns the number of ticks.
+fn ticks_until_campaign(node: &mut Node) -> u32 {
+    let campaigns = |_: &u32| {
+        node.tick();
+        node.role() != Role::Follower
+    };
+    (1..2000).find(campaigns).expect("the node campaigns")
 }
 
 /// Returns the responses, including those that wait for a sync.
@@ -255,4 +281,79 @@ fn a_leader_learns_only_of_commits_in_its_own_log() {
 
     node.learn_committed(EntryId::new(6, 11));
     assert_eq!(node.commit(), Index(11));
+}
+
+#[test]
+fn waits_for_missing_voters_only_if_all_reported_voters_have_lost_power() {
+    let kept_power = PeerMemory { has_kept_power: true, ..INTACT };
+    let cases = [
+        (1, vec![], false),
+        (2, vec![INTACT], false),
+        (3, vec![INTACT], true),
+        (3, vec![kept_power], false),
+        (3, vec![INTACT, INTACT], false),
+        (5, vec![INTACT, INTACT, INTACT], true),
+        (5, vec![INTACT, kept_power], false),
+    ];
+
+    for (count, reports, waits) in cases {
+        // The learner's power does not matter.
+        let mut membership = voters(count);
+        membership.learners.insert(NodeId(9));
+        let mut node = start_after_power_cut(membership);
+        node.on_handshake(NodeId(9), kept_power);
+        for (id, memory) in (2..).zip(&reports) {
+            node.on_handshake(NodeId(id), *memory);
+        }
+
+        let expected = if waits { 600..630 } else { 0..40 };
+        let ticks = ticks_until_campaign(&mut node);
+        assert!(expected.contains(&ticks), "{count} voters, {reports:?}: {ticks} ticks");
+    }
+}
+
+#[test]
+fn a_voter_that_keeps_reconnecting_does_not_prolong_the_wait() {
+    let mut node = start_after_power_cut(voters(3));
+
+    for _ in 0..600 {
+        node.on_handshake(NodeId(2), INTACT);
+        assert_eq!(node.power_cut_wait().map(|wait| wait.voters), Some(vec![NodeId(3)]));
+        node.tick();
+    }
+
+    assert!(grants_vote(&mut node, 2, 6));
+    assert!(node.has_lost_power(), "a voter that boots later must still wait");
+}
+
+/// The voter with the longest log waits for voter 5, like this member.
+#[test]
+fn votes_only_for_the_longest_log_after_the_wait() {
+    let mut node = start_after_power_cut(voters(5));
+    node.on_handshake(NodeId(2), INTACT);
+    node.on_handshake(NodeId(3), INTACT);
+    for _ in 0..500 {
+        node.tick();
+    }
+
+    node.on_handshake(NodeId(4), PeerMemory { last: EntryId::new(5, 11), ..INTACT });
+    for _ in 0..630 {
+        node.tick();
+    }
+
+    assert!(!grants_vote(&mut node, 2, 6));
+}
+
+#[test]
+fn a_leader_ends_the_wait_after_a_power_cut() {
+    let mut node = start_after_power_cut(voters(3));
+    node.on_handshake(NodeId(2), INTACT);
+
+    for _ in 0..=10 {
+        deliver(&mut node, 2, 5, HEARTBEAT);
+        node.tick();
+    }
+
+    assert_eq!(node.leader(), Some(NodeId(2)));
+    assert!(!node.has_lost_power());
 }

@@ -75,6 +75,28 @@ fn histories_never_merge_on_bad_cards() {
     }
 }
 
+/// `simulator/scenarios/late_board.rs` describes the faults.
+#[test]
+fn writes_survive_a_power_cut_with_late_boards() {
+    let seeds = random::seed_range(0..90);
+    let total = run_all(&seeds, Config::with_late_boards);
+
+    assert!(total.late_boots >= seeds.count() as u64, "{total:?}");
+}
+
+#[test]
+fn late_boards_lose_writes_without_the_wait() {
+    let loses_write = |seed| {
+        let config = Config { power_cut_ticks: 0, ..Config::with_late_boards(seed) };
+        let result = simulator::run(seed, config, Bugs::default());
+        result
+            .inspect_err(|reason| eprintln!("seed {seed}: {reason:.160}"))
+            .is_err_and(|reason| !is_recovery_timeout(&reason))
+    };
+
+    assert!((0..SEEDS_PER_BUG).any(loses_write));
+}
+
 /// Only a node whose storage was rolled back may report a rollback.
 #[test]
 fn a_start_on_a_full_disk_is_no_rollback() {

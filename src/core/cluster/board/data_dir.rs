@@ -4,7 +4,7 @@
 //!   data-dir/        0700
 //!     LOCK           held (flock) by the serving process; has its pid, for error messages
 //!     member.toml    format, ids, name, incarnation, recent starts; written before any data
-//!     wal/  db/      see `wal`, `store` and `start_markers`
+//!     wal/  db/      see `wal`, `store`, `start_markers` and `boot_marker`
 //!     devices.toml   commands for local devices that the cluster does not have yet: see `devices`
 //!     devices.live   the outputs' state since this boot: see `devices`
 //!     services.toml  and past/: what the board keeps in any cluster: see `record`

@@ -2,6 +2,7 @@
 //! addresses.
 
 pub(crate) mod addresses;
+pub(crate) mod boot_marker;
 pub(crate) mod checksum_line;
 pub(crate) mod client_writes;
 pub(crate) mod cluster_address;

@@ -23,6 +23,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use async_io::Timer;
+use solder_base::blocking::unblock;
 use solder_peer::PeerEvent;
 use solder_replica::{Event, PeerMessage};
 
@@ -30,6 +31,7 @@ use super::block_on::SleepMode;
 use super::clock::TickClock;
 use super::policy::Policies;
 use super::{Engine, EngineEvent, EngineState, FatalError, Lifecycle};
+use crate::board::boot_marker;
 
 impl Engine {
     /// Runs the member until it stops or fails.
@@ -151,6 +153,10 @@ impl Engine {
         if mem::take(&mut state.outbox.rollback_repaired) {
             self.dir.reset_starts(&mut state.view.identity);
         }
+        if !state.view.node().has_lost_power() && self.has_power_cut_marker.take() {
+            let dir = self.dir.db();
+            unblock(move || boot_marker::forget_power_cut(&dir)).detach();
+        }
         // After a compaction, wake the task that hashes the keys for comparison with other members.
         if let Some(compaction) = state.outbox.next_comparison.take() {
             self.next_comparison.put(compaction);
@@ -185,6 +191,7 @@ impl Engine {
         peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
         peers.set_history(node.history_report());
         peers.set_last_candidacy(node.last_candidacy());
+        peers.set_has_kept_power(!node.has_lost_power());
         if let Some(start) = node.term_start() {
             peers.set_term_start(start);
         }

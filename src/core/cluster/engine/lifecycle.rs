@@ -12,7 +12,7 @@ use super::opened::OpenedMember;
 use super::replica_options::TRANSFER_CHUNK_BYTES;
 use super::state::begin_first_election;
 use super::{Budgets, Connections, Engine, EngineRequest, EngineState, Wakeups, Workers};
-use crate::board::store_crashes;
+use crate::board::{boot_marker, store_crashes};
 use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
 use crate::threads::oneshot::Slot;
@@ -35,6 +35,7 @@ impl Engine {
     /// Starts the threads. The member makes progress once `run` is polled.
     pub(crate) fn start(opened: OpenedMember, peers: Option<Peers>) -> Rc<Engine> {
         let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
+        let has_lost_power = replica.node().has_lost_power();
         let mut effects = replica.start();
         // The only member campaigns immediately. In a larger cluster this does nothing.
         effects.extend(begin_first_election(&mut replica, &options.timing));
@@ -76,6 +77,7 @@ impl Engine {
             options,
             id: state.view.id(),
             start_number: state.view.identity.starts.last().number,
+            has_power_cut_marker: Cell::new(has_lost_power),
             state: RefCell::new(state),
             queue: RefCell::default(),
             polled_trace: RefCell::default(),
@@ -106,6 +108,7 @@ impl Engine {
         self.wait_with_timeout(self.timing().request_timeout, || self.state().is_idle()).await;
         self.final_flush().await;
         store_crashes::forget(&self.options.data_dir);
+        boot_marker::on_clean_stop(&self.dir.db());
 
         if let Some(peers) = self.connections.take() {
             peers.stop().await;

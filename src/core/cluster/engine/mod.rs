@@ -128,6 +128,8 @@ pub(crate) struct Engine {
     id: NodeId,
     /// The number of this process start. `member.toml` renumbers it after a rollback.
     pub(crate) start_number: u64,
+    /// The data directory still records a power cut (see `boot_marker`).
+    has_power_cut_marker: Cell<bool>,
     /// The Raft state machine, and the requests, leases and watches that depend on it.
     state: RefCell<EngineState>,
     /// The requests for the next turn, which is one iteration of the event loop.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::NodeId;
+use solder_base::types::{NodeId, scaled_timeout};
 use solder_raft as raft;
 use solder_replica as replica;
 
@@ -15,6 +15,10 @@ use crate::board::options::{Options, TimingOptions};
 /// After this long without a write, the WAL gets a write that only records the commit index. The
 /// interval is long because each write wears the SD card.
 const COMMIT_MARK_DELAY: Duration = Duration::from_secs(60);
+
+/// How long the voters wait for each other after a power cut. Boards that are switched on together
+/// need different times to check their file systems and to join the network.
+const POWER_CUT_WAIT: Duration = Duration::from_secs(60);
 
 /// How many copies of each entry a small board on Wi-Fi can send. Two voters then reach 144
 /// learners in two hops.
@@ -69,6 +73,7 @@ fn raft_options(options: &Options, timing: &TimingOptions, id: NodeId) -> raft::
         id,
         election_ticks: timing.ticks(timing.election),
         heartbeat_ticks: 1,
+        power_cut_ticks: timing.ticks(scaled_timeout(POWER_CUT_WAIT)),
         append_bytes_max: APPEND_BYTES_MAX,
         window_bytes: WINDOW_BYTES,
         uncommitted_bytes_max: options.limits.uncommitted_bytes_max,

@@ -71,6 +71,8 @@ pub(crate) struct RaftStatus {
     pub(crate) last_entry: Cell<EntryId>,
     /// The highest term in which this board may have been a candidate.
     pub(crate) last_candidacy: Cell<Term>,
+    /// This board has not lost power since it last had a leader.
+    pub(crate) has_kept_power: Cell<bool>,
     /// The first entry of the latest term in which this board has led.
     pub(crate) term_start: Cell<Option<EntryId>>,
     /// The voters, if there are exactly two.
@@ -190,6 +192,7 @@ impl Shared {
         PeerMemory {
             last: self.raft.last_entry.get(),
             last_candidacy: self.raft.last_candidacy.get(),
+            has_kept_power: self.raft.has_kept_power.get(),
             is_one_of_two: self.raft.two_voters.get().is_some_and(|voters| voters.contains(&id)),
             is_rolled_back: self.raft.is_rolled_back.get(),
             ..remembered

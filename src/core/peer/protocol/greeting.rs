@@ -88,6 +88,8 @@ const FLAG_ONE_OF_TWO: u8 = 1;
 const FLAG_ROLLED_BACK: u8 = 2;
 /// The entry at `index` is from `term`.
 const FLAG_ENTRY_OF_TERM: u8 = 8;
+/// The sender has not lost power since it last had a leader.
+const FLAG_KEPT_POWER: u8 = 128;
 /// Always set, and never read. Version 0.5 refuses a peer without these bits.
 const FLAGS_FIXED: u8 = 4 | 16 | 32 | 64;
 
@@ -223,6 +225,7 @@ impl Greeting {
         flag_if(self.memory.is_one_of_two, FLAG_ONE_OF_TWO)
             | flag_if(self.memory.is_rolled_back, FLAG_ROLLED_BACK)
             | flag_if(self.memory.is_entry_of_term, FLAG_ENTRY_OF_TERM)
+            | flag_if(self.memory.has_kept_power, FLAG_KEPT_POWER)
             | FLAGS_FIXED
     }
 
@@ -312,6 +315,7 @@ fn read_memory(fields: &[u8], flags: u8) -> PeerMemory {
         is_rolled_back: flags & FLAG_ROLLED_BACK != 0,
         is_entry_of_term: flags & FLAG_ENTRY_OF_TERM != 0,
         last_candidacy: Term(read_optional(fields, 126)),
+        has_kept_power: flags & FLAG_KEPT_POWER != 0,
     }
 }
 
@@ -355,6 +359,7 @@ mod tests {
             is_rolled_back: false,
             is_entry_of_term: false,
             last_candidacy: Term(7),
+            has_kept_power: false,
         },
     };
 
@@ -382,6 +387,15 @@ mod tests {
         };
 
         assert_eq!(greeting.encode()[125], FLAGS_FIXED | 1 | 8);
+        assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
+    }
+
+    #[test]
+    fn kept_power_is_a_flag() {
+        let memory = PeerMemory { has_kept_power: true, ..GREETING.memory };
+        let greeting = Greeting { memory, ..GREETING };
+
+        assert_eq!(greeting.encode()[125], FLAGS_FIXED | 1 | 128);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
 

@@ -74,7 +74,8 @@ impl Node {
         state.hard_state.term = state.term().max(state.log.last().term);
 
         let has_loss = restored.loss.is_some();
-        let rollback = Rollback::new(&state, restored.loss, restored.starts);
+        let rollback =
+            Rollback::new(&state, restored.loss, restored.starts, restored.has_lost_power);
         if has_loss || state.term() > restored.hard_state.term {
             state.hard_state.vote = rollback.initial_vote();
         }
@@ -355,6 +356,10 @@ impl Node {
         assert!(ticks > 0, "a time-out of no ticks");
         self.state.options.election_ticks = ticks;
         self.reset_election_timer();
+    }
+
+    pub fn set_power_cut_ticks(&mut self, ticks: u32) {
+        self.state.options.power_cut_ticks = ticks;
     }
 
     pub fn set_relay_check_ticks(&mut self, ticks: u32) {

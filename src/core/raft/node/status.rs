@@ -11,7 +11,7 @@ use super::Node;
 use crate::additions::relay::Context;
 use crate::additions::rollback;
 use crate::state::role::RoleState;
-use crate::{HistoryConflict, HistoryReport, PeerStatus, ReplicationStatus};
+use crate::{HistoryConflict, HistoryReport, PeerStatus, PowerCutWait, ReplicationStatus};
 
 /// The current role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,6 +174,16 @@ impl Node {
     /// has all lost entries again.
     pub fn awaited_voters(&self) -> impl Iterator<Item = NodeId> {
         self.rollback.awaited_voters(&self.state)
+    }
+
+    /// True from a start after a power cut until this member hears from a leader.
+    pub fn has_lost_power(&self) -> bool {
+        self.rollback.has_lost_power()
+    }
+
+    /// Set while the election waits for voters to boot after a power cut.
+    pub fn power_cut_wait(&self) -> Option<PowerCutWait> {
+        self.rollback.power_cut_wait(&self.state)
     }
 
     /// Leader: the peer last reported that it is rolled back, so it does not vote.

@@ -95,6 +95,7 @@ pub(super) fn random_options(rng: &mut Rng, bugs: Bugs) -> Options {
         election_ticks: 5,
         heartbeat_ticks: 1,
         // An Append carries either a single entry or a few.
+        power_cut_ticks: 600,
         append_bytes_max: if rng.bool() { 1 } else { 500 },
         // The limit for unacknowledged bytes to one peer.
         window_bytes: 1_500,

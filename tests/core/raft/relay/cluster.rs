@@ -178,6 +178,7 @@ pub(crate) fn options(id: NodeId) -> Options {
         id,
         election_ticks: ELECTION_TICKS,
         heartbeat_ticks: 1,
+        power_cut_ticks: 600,
         append_bytes_max: 10_000,
         window_bytes: 100_000,
         uncommitted_bytes_max: 1_000_000,

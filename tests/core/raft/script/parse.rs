@@ -53,6 +53,7 @@ pub(super) fn options(args: &mut Args) -> ScriptResult<Options> {
         id: NodeId(0),
         election_ticks: args.named_or("election_ticks", 10)?,
         heartbeat_ticks: 1,
+        power_cut_ticks: 600,
         append_bytes_max: args.named_or("append_bytes", UNLIMITED_BYTES)?,
         window_bytes: args.named_or("window_bytes", UNLIMITED_BYTES)?,
         uncommitted_bytes_max: args.named_or("uncommitted_bytes", UNLIMITED_BYTES)?,

@@ -69,7 +69,7 @@ impl Network {
         }
     }
 
-    fn cut_both_ways(&mut self, left: &[NodeId], right: &[NodeId]) {
+    pub fn cut_both_ways(&mut self, left: &[NodeId], right: &[NodeId]) {
         self.cut_one_way(left, right);
         self.cut_one_way(right, left);
     }

@@ -83,6 +83,8 @@ define_stats! {
     handovers_by_full_leaders,
     /// Times that a node's storage was replaced with an older backup.
     rollbacks,
+    /// Power cuts of all nodes in `Scenario::LateBoard`.
+    late_boots,
     rollbacks_detected,
     /// Starts that a full disk could not record.
     unrecorded_starts,

@@ -39,6 +39,10 @@ pub struct PeerMemory {
     /// The highest term in which the sender may have been a candidate. Only handshakes carry it.
     #[serde(skip)]
     pub last_candidacy: Term,
+    /// The sender has not lost power since it last had a leader. A sender that does not say so may
+    /// have lost power. Only handshakes carry it.
+    #[serde(skip)]
+    pub has_kept_power: bool,
 }
 
 impl PeerMemory {
@@ -52,6 +56,7 @@ impl PeerMemory {
         is_rolled_back: false,
         is_entry_of_term: false,
         last_candidacy: Term(0),
+        has_kept_power: false,
     };
 
     /// On the sender: records a message from the other member, if it is a promise. `term_start` is

@@ -23,12 +23,14 @@
 //! the exceptions for a cluster that has no quorum without the member.
 //!
 //! Some rollbacks go undetected, so `restart` and `forgotten_votes` restrict voting after every
-//! restart, and no follower relies on the leader's record of its log (`log_match`).
+//! restart, and no follower relies on the leader's record of its log (`log_match`). After a
+//! power cut of all members, `power_cut` gives the slowest board time to boot.
 
 mod detection;
 mod forgotten_votes;
 mod log_match;
 mod memory;
+mod power_cut;
 mod recovery;
 mod reports;
 mod restart;
@@ -41,6 +43,8 @@ use self::detection::DiskBaseline;
 pub(crate) use self::forgotten_votes::last_candidacy;
 use self::log_match::{LogMatch, RepeatedProbes};
 pub use self::memory::PeerMemory;
+use self::power_cut::PowerCut;
+pub use self::power_cut::PowerCutWait;
 use self::recovery::Recovery;
 use self::reports::PeerReports;
 use self::restart::RestartWait;
@@ -60,6 +64,7 @@ pub(crate) struct Rollback {
     baseline: DiskBaseline,
     reports: PeerReports,
     restart: RestartWait,
+    power_cut: Option<PowerCut>,
     pub(crate) log_match: LogMatch,
     pub(crate) probes: RepeatedProbes,
 }
@@ -92,7 +97,12 @@ pub(crate) enum Admission {
 impl Rollback {
     /// The check is skipped on the first start, when nothing can have been lost, and if there are
     /// no peers to wait for.
-    pub(crate) fn new(state: &State, loss: Option<WalLoss>, starts: StartHistory) -> Rollback {
+    pub(crate) fn new(
+        state: &State,
+        loss: Option<WalLoss>,
+        starts: StartHistory,
+        has_lost_power: bool,
+    ) -> Rollback {
         let is_restart = starts.iter().count() > 1;
         let was_recovering = state.hard_state.vote == Some(ROLLED_BACK);
 
@@ -113,6 +123,7 @@ impl Rollback {
             baseline: DiskBaseline::new(starts, state.term(), state.log.last()),
             reports: PeerReports::default(),
             restart: RestartWait::new(is_restart),
+            power_cut: has_lost_power.then(PowerCut::default),
             log_match: LogMatch::default(),
             probes: RepeatedProbes::default(),
         }
@@ -121,6 +132,9 @@ impl Rollback {
     /// Trusts unchecked storage if the wait is over, and returns the vote requests that were held
     /// back. The node must then use up the `term_to_use_up`.
     pub(crate) fn try_finish_check(&mut self, state: &State) -> Option<Vec<Envelope>> {
+        if self.power_cut_wait(state).is_some() {
+            return None;
+        }
         let Storage::Unchecked(unchecked) = &mut self.storage else { return None };
         let vote_requests = unchecked.try_finish(state)?;
 
@@ -187,6 +201,14 @@ impl Rollback {
             || state.writes.possible_votes().any(|vote| vote == Some(ROLLED_BACK))
     }
 
+    pub(crate) fn has_lost_power(&self) -> bool {
+        self.power_cut.is_some()
+    }
+
+    pub(crate) fn power_cut_wait(&self, state: &State) -> Option<PowerCutWait> {
+        self.power_cut.as_ref()?.wait(state, &self.reports)
+    }
+
     /// The vote with which a new term begins.
     pub(crate) fn initial_vote(&self) -> Option<NodeId> {
         matches!(self.storage, Storage::RolledBack(_)).then_some(ROLLED_BACK)
@@ -194,6 +216,11 @@ impl Rollback {
 
     /// Forwarded client requests and their responses are always processed.
     pub(crate) fn admit(&mut self, state: &State, envelope: &Envelope) -> Admission {
+        // An unchecked member follows no leader, so `tick` does not see this one.
+        if matches!(envelope.message, Message::Heartbeat { .. }) && envelope.term >= state.term() {
+            self.power_cut = None;
+        }
+
         match (&mut self.storage, &envelope.message) {
             (Storage::Trusted, _) => Admission::Process,
             (Storage::Unchecked(unchecked), _) => unchecked.admit(state, envelope),
@@ -244,8 +271,7 @@ impl Rollback {
     /// The voters whose handshakes are all that a recovery still needs.
     pub(crate) fn awaited_voters(&self, state: &State) -> impl Iterator<Item = NodeId> {
         let is_needed = self.has_regained_entries(state) && !self.counts_for_quorum(state);
-        let is_missing = |id: NodeId| id != state.id() && self.reports.log_end(id).is_none();
-        state.voters().iter().copied().filter(move |&id| is_needed && is_missing(id))
+        self.reports.missing_voters(state).filter(move |_| is_needed)
     }
 
     /// Returns whether the log is known to equal the leader's up to `index`.
@@ -287,6 +313,14 @@ impl Rollback {
 impl Rollback {
     pub(crate) fn tick(&mut self, state: &State, send: &mut Vec<Envelope>) {
         self.restart.tick();
+        if state.leader.is_some() {
+            self.power_cut = None;
+        }
+        if let Some(power_cut) = &mut self.power_cut {
+            power_cut.tick();
+        }
+        self.extend_restart_wait(state);
+
         match &mut self.storage {
             Storage::Unchecked(unchecked) => unchecked.tick(),
             Storage::Trusted => self.restart.prompt_longest_logs(state, &self.reports, send),
@@ -294,11 +328,24 @@ impl Rollback {
         }
     }
 
+    fn extend_restart_wait(&mut self, state: &State) {
+        if self.power_cut.as_ref().is_some_and(|cut| cut.extends_waits(state, &self.reports)) {
+            self.restart.extend(state);
+        }
+    }
+
     pub(crate) fn record_handshake(&mut self, state: &State, peer: NodeId, memory: &PeerMemory) {
+        if let Some(power_cut) = &mut self.power_cut
+            && self.reports.missing_voters(state).any(|id| id == peer)
+        {
+            power_cut.on_first_handshake();
+        }
+
         // A log that has lost entries may not know all members.
         if state.members.latest().contains(peer) || self.reports.has_capacity() {
             self.reports.record(peer, memory);
         }
+        self.extend_restart_wait(state);
 
         if let Storage::Unchecked(unchecked) = &mut self.storage {
             unchecked.on_handshake(peer);

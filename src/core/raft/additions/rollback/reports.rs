@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use solder_base::types::{EntryId, NodeId, Term, limits};
 
 use super::PeerMemory;
-use crate::state::TERM_MAX;
+use crate::state::{State, TERM_MAX};
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerReports {
@@ -18,6 +18,8 @@ pub(crate) struct PeerReports {
     two_voters: BTreeSet<NodeId>,
     /// The peers whose own storage is rolled back.
     rolled_back: BTreeSet<NodeId>,
+    /// The peers that have reported `has_kept_power` in any handshake.
+    kept_power: BTreeSet<NodeId>,
     /// The highest term in which any peer may have been a candidate.
     last_candidacy: Term,
 }
@@ -28,6 +30,9 @@ impl PeerReports {
         self.log_ends.insert(peer, memory.last);
         set_member(&mut self.two_voters, peer, memory.is_one_of_two);
         set_member(&mut self.rolled_back, peer, memory.is_rolled_back);
+        if memory.has_kept_power {
+            self.kept_power.insert(peer);
+        }
 
         // This member may adopt the term. Only a faulty peer names a term above `TERM_MAX`, and
         // other members would ignore all messages in such a term.
@@ -53,6 +58,12 @@ impl PeerReports {
         members.iter().all(|id| *id == own_id || self.log_ends.contains_key(id))
     }
 
+    /// The other voters that have sent no handshake.
+    pub(super) fn missing_voters(&self, state: &State) -> impl Iterator<Item = NodeId> {
+        let others = state.voters().iter().copied().filter(|&id| id != state.id());
+        others.filter(|id| !self.log_ends.contains_key(id))
+    }
+
     pub(super) fn log_end(&self, peer: NodeId) -> Option<EntryId> {
         self.log_ends.get(&peer).copied()
     }
@@ -67,6 +78,10 @@ impl PeerReports {
 
     pub(crate) fn rolled_back(&self) -> &BTreeSet<NodeId> {
         &self.rolled_back
+    }
+
+    pub(super) fn kept_power(&self) -> &BTreeSet<NodeId> {
+        &self.kept_power
     }
 
     pub(super) fn last_candidacy(&self) -> Term {

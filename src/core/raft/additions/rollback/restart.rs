@@ -22,6 +22,8 @@
 //! continue without it, because a quorum must be enough after an ordinary power cut. This is a
 //! known limit: if the storage was rolled back and the voter is unreachable, entries that only
 //! these two members had are lost.
+//!
+//! After a power cut of all members, the period begins only when `power_cut` stops extending it.
 
 use solder_base::types::EntryId;
 
@@ -45,6 +47,11 @@ impl RestartWait {
 
     pub(super) fn tick(&mut self) {
         self.elapsed_ticks = self.elapsed_ticks.map(|ticks| ticks.saturating_add(1));
+    }
+
+    /// Restarts the period, but keeps the rhythm of the prompts.
+    pub(super) fn extend(&mut self, state: &State) {
+        self.elapsed_ticks = self.elapsed_ticks.map(|ticks| ticks % state.options.repeat_ticks());
     }
 
     pub(super) fn end(&mut self) {

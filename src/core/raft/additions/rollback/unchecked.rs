@@ -5,7 +5,7 @@
 //!
 //! The storage becomes *trusted* once all awaited handshakes have arrived, or after one election
 //! timeout, because an offline peer must not block the member. A handshake that proves a rollback
-//! ends the wait too (see `detection`).
+//! ends the wait too (see `detection`). After a power cut, the wait is longer (see `power_cut`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -43,6 +43,9 @@ pub struct Config {
     /// Whether a node with a full database fails to record its start, and a connection reset
     /// repeats the handshakes, by which the node judges its storage again.
     pub has_unrecorded_starts: bool,
+    /// How long the voters wait for each other after a power cut. If this is 0, a node takes each
+    /// crash for a crash of its process.
+    pub power_cut_ticks: u32,
     /// How often a fault is aimed at a new leader, or at a node whose log conflicts with it.
     pub targeted_fault_per_mille: u32,
     /// A scripted sequence of faults, for a situation that is too rare to occur at random.
@@ -67,6 +70,12 @@ impl Config {
     /// Whether a quorum may lose synced writes (see `fork_checks`).
     pub fn may_fork(&self) -> bool {
         self.fault_intervals.lost_writes.is_some()
+    }
+
+    /// In one seed of four, the nodes know that their crashes are power cuts. The wait is short, so
+    /// that it often ends before a node is back.
+    fn with_power_cuts(self, seed: u64) -> Config {
+        Config { power_cut_ticks: if seed % 4 == 3 { 30 } else { 0 }, ..self }
     }
 
     fn enable_autopilot(&mut self, autopilot: AutopilotConfig) {

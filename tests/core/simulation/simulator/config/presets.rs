@@ -11,6 +11,7 @@ use super::{
     Timeouts, WorkloadConfig,
 };
 use crate::simulator::rng::RngExt;
+use crate::simulator::scenarios::Scenario;
 use crate::simulator::{MILLI, Micros, SECOND};
 
 impl Config {
@@ -52,6 +53,7 @@ impl Config {
             scenario: None,
             damages_majority: false,
             has_unrecorded_starts: false,
+            power_cut_ticks: 0,
         }
     }
 
@@ -74,7 +76,7 @@ impl Config {
 
         // Each election resets the relays.
         config.make_elections_rarer();
-        config
+        config.with_power_cuts(seed)
     }
 
     /// A short run with a few kinds of fault, in which stores, WALs or both are damaged.
@@ -101,7 +103,7 @@ impl Config {
         faults.rollback = None;
         faults.lost_disk = None;
         faults.overwrite_then_crash = faults.overwrite_then_crash.filter(|_| config.voters > 2);
-        config
+        config.with_power_cuts(seed)
     }
 
     /// A short run of a small cluster, in which any storage fault may strike any number of nodes.
@@ -143,6 +145,19 @@ impl Config {
             membership_change: sometimes(12, 1),
             ..FaultIntervals::default()
         };
+        config.with_power_cuts(seed)
+    }
+
+    /// Power cuts of all nodes, in which one disk drops its last writes (see `late_board`).
+    pub fn with_late_boards(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::fault_free(rng.pick(&[3, 3, 3, 4, 5]), 10, 25 * SECOND);
+        config.scenario = Some(Scenario::LateBoard);
+        config.relay_learners = rng.u64(..=1);
+        config.power_cut_ticks = 100;
+        config.timeouts.election_ticks = rng.pick(&[5, 10]);
+        config.network.delay_max = rng.pick(&[2, 30]) * MILLI;
+        config.network.loss_per_mille = rng.pick(&[0, 0, 20]);
         config
     }
 

@@ -25,7 +25,7 @@ impl Config {
         if !rng.one_in(4) {
             config.convert_to_swarm(rng);
         }
-        config
+        config.with_power_cuts(seed)
     }
 
     pub(super) fn random_mixed(rng: &mut Rng) -> Config {
@@ -48,6 +48,7 @@ impl Config {
             scenario: None,
             damages_majority: false,
             has_unrecorded_starts: false,
+            power_cut_ticks: 0,
         };
         if rng.one_in(4) {
             config.enable_autopilot(AutopilotConfig::random(rng));

@@ -41,6 +41,7 @@ impl Simulation {
             // Every start takes this term from the store, until the damaged WAL is replaced.
             hard_state.term = hard_state.term.max(store.applied().term);
         }
+        recovered.restored.has_lost_power = self.config.power_cut_ticks > 0 && start.number != 1;
         // An empty list turns off the detection of restored backups, which needs handshakes.
         recovered.restored.starts =
             if self.config.network.handshakes { starts } else { StartHistory::default() };

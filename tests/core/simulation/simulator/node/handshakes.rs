@@ -187,10 +187,11 @@ impl NodeProcess {
         Some(PeerMemory {
             // The peer looks for this earlier start in the list on its disk.
             start: previous.start,
-            // These fields describe the sender: the end of its log, and the last term in which it
-            // may have campaigned.
+            // These fields describe the sender: the end of its log, the last term in which it may
+            // have campaigned, and its power.
             last: raft.last(),
             last_candidacy: raft.last_candidacy(),
+            has_kept_power: !raft.has_lost_power(),
             ..*memory
         })
     }

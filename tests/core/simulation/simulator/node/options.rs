@@ -49,6 +49,7 @@ impl Simulation {
             id,
             election_ticks: self.nodes[&id].timeouts.election_ticks,
             heartbeat_ticks: 1,
+            power_cut_ticks: self.config.power_cut_ticks,
             append_bytes_max: limits.append_message_bytes,
             window_bytes: limits.in_flight_bytes,
             uncommitted_bytes_max: limits.uncommitted_bytes,

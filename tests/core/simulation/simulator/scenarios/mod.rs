@@ -1,11 +1,12 @@
 //! Scripted sequences of faults, for situations that are too rare to occur at random.
 //!
-//! A scenario is a state machine for a cluster of three voters. The simulator polls it every
+//! A scenario is a state machine for a small cluster. The simulator polls it every
 //! millisecond. When the cluster has reached the state that the current stage waits for, the
 //! scenario injects its next faults and advances. Clients and latencies are still random, so a
 //! stage may never finish. After a timeout, the cluster is repaired and the scenario starts again.
 
 mod figure_eight;
+mod late_board;
 mod paused_leader;
 mod rolled_back_voter;
 
@@ -26,6 +27,7 @@ const DRAIN_TIME: Micros = 150 * MILLI;
 #[derive(Clone, Copy, Debug)]
 pub enum Scenario {
     FigureEight,
+    LateBoard,
     PausedLeader,
     RolledBackVoter,
 }
@@ -37,6 +39,7 @@ pub struct ScenarioState {
 
 enum Stage {
     FigureEight(figure_eight::Stage),
+    LateBoard(late_board::Stage),
     PausedLeader(paused_leader::Stage),
     RolledBackVoter(rolled_back_voter::Stage),
 }
@@ -45,9 +48,16 @@ impl Scenario {
     fn first_stage(self) -> Stage {
         match self {
             Scenario::FigureEight => Stage::FigureEight(figure_eight::Stage::Start),
+            Scenario::LateBoard => Stage::LateBoard(late_board::Stage::Start),
             Scenario::PausedLeader => Stage::PausedLeader(paused_leader::Stage::Start),
             Scenario::RolledBackVoter => Stage::RolledBackVoter(rolled_back_voter::Stage::Start),
         }
+    }
+}
+
+impl Stage {
+    fn timeout(&self) -> Micros {
+        if let Stage::LateBoard(_) = self { late_board::STAGE_TIMEOUT } else { STAGE_TIMEOUT }
     }
 }
 
@@ -72,7 +82,7 @@ impl Simulation {
         let elapsed = self.now - state.entered_at;
         match self.advance_stage(&mut state.stage, elapsed)? {
             Some(next) => self.enter_stage(next),
-            None if elapsed < STAGE_TIMEOUT => self.scenario = Some(state),
+            None if elapsed < state.stage.timeout() => self.scenario = Some(state),
             None => {
                 self.repair_cluster()?;
                 self.enter_stage(self.config.scenario.unwrap().first_stage());
@@ -85,6 +95,7 @@ impl Simulation {
     fn advance_stage(&mut self, stage: &mut Stage, elapsed: Micros) -> SimResult<Option<Stage>> {
         Ok(match stage {
             Stage::FigureEight(stage) => stage.advance(self, elapsed)?.map(Stage::FigureEight),
+            Stage::LateBoard(stage) => stage.advance(self, elapsed).map(Stage::LateBoard),
             Stage::PausedLeader(stage) => stage.advance(self, elapsed)?.map(Stage::PausedLeader),
             Stage::RolledBackVoter(stage) => {
                 stage.advance(self, elapsed)?.map(Stage::RolledBackVoter)
