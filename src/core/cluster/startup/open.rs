@@ -29,6 +29,7 @@ use super::force_new_cluster::maybe_convert;
 use super::founding::{configured_names, initial_identity};
 use super::identity_repair::check_identity;
 use super::storage::{Storage, record_wal};
+use crate::board::boot_marker;
 use crate::board::data_dir::{DataDir, has_data, lock_data_dir};
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore, check_level};
@@ -103,6 +104,7 @@ fn assemble<D: Disk + Send + 'static>(
     disk: D,
 ) -> Result<OpenedMember, OpenError> {
     let member = identity.member;
+    let has_db_dir = backend.is_none();
     let repairs = Arc::new(RepairLog::load(dir.path(), identity.incarnation));
     record::check(dir.path(), &repairs, options.recovery.auto_repair);
     repairs.save();
@@ -128,6 +130,7 @@ fn assemble<D: Disk + Send + 'static>(
 
     let identity = dir.record_start(identity);
     boot.restored.starts.clone_from(&identity.starts);
+    boot.restored.has_lost_power = has_db_dir && boot_marker::on_start(&dir.db());
     for entry in &boot.restored.entries {
         member_table.on_appended(entry);
     }
