@@ -134,7 +134,33 @@ impl Health {
         if self.engine.view().voters().is_empty() {
             return None;
         }
-        Some(self.voter_connectivity().condition())
+        self.power_cut_condition().or_else(|| Some(self.voter_connectivity().condition()))
+    }
+
+    /// Names the voters that have not started since a power cut. They are probably still booting,
+    /// so this is not `NO_QUORUM`, whose advice is a recovery.
+    fn power_cut_condition(&self) -> Option<Condition> {
+        let wait = self.engine.raft().power_cut_wait()?;
+        let view = self.engine.view();
+        let mut names = Vec::from_iter(wait.voters.iter().map(|&id| view.display_name(id)));
+        names.sort();
+        let names = names.join(", ");
+
+        let has_quorum = view.voters().len() - wait.voters.len() >= view.membership().quorum_size();
+        if !has_quorum {
+            let details = format!("{NO_LEADER}: after a power cut, waiting for {names} to start");
+            let fix = "wait for the missing boards to boot, or check their power and network";
+            return Some(conditions::NO_LEADER.with(details, fix));
+        }
+
+        let remaining = self.engine.timing().heartbeat * wait.remaining_ticks;
+        let details = format!(
+            "{NO_LEADER}: after a power cut, waiting up to {} s for {names} to start, so that no \
+             recent write is lost",
+            remaining.as_millis().div_ceil(1000)
+        );
+        let fix = "start the missing boards, or wait. The cluster then continues without them";
+        Some(conditions::NO_LEADER.with(details, fix))
     }
 
     /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it

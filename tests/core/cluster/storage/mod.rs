@@ -4,4 +4,5 @@ mod crash;
 pub(super) mod damage;
 pub(crate) mod history;
 mod large_deletes;
+mod power_cut;
 mod wal_files;
