@@ -2,8 +2,9 @@
 //! reading it back. Also the JSON results of the other maintenance commands.
 
 use std::fs::{self, File, Permissions};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
-use std::thread;
+use std::{io, thread};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -39,17 +40,37 @@ fn assert_prints_snapshot(server: &Server, command: &str) {
     assert_eq!(cli.json("snapshot status saved")["revision"], 2, "{command}");
 }
 
+/// Forwards the connections to a new port for as long as the test program runs.
+fn tunnel_to(server: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind(free_address()).unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(server).unwrap();
+            let copies = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            for (mut from, mut to) in [(client, server), copies] {
+                thread::spawn(move || io::copy(&mut from, &mut to));
+            }
+        }
+    });
+    address
+}
+
 #[test]
-fn backup_saves_a_snapshot_to_a_file() {
+fn a_backup_is_full_on_the_board_and_says_what_is_missing_elsewhere() {
     let server = server_with_one_key();
     let cli = server.cli().current_dir(server.dir());
+    let is_full = |file| fs::read(server.path(file)).unwrap().starts_with(envelope::MAGIC);
 
-    let output = cli.run("backup backup.db");
+    cli.ok("backup full");
+    assert_eq!(cli.run("backup store --store-only").stderr, "");
+    // Through a tunnel, the server looks like one on another machine.
+    let remote = cli.run(format!("backup remote --endpoints {}", tunnel_to(server.address())));
 
-    assert!(output.is_success(), "{output:?}");
-    assert_eq!(output.stdout, "Snapshot saved at backup.db\n");
-    assert_contains(&output.stderr, "It leaves out access tokens");
-    assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
+    assert_eq!(["full", "store", "remote"].map(is_full), [true, false, false]);
+    assert_eq!(remote.stdout, "Snapshot saved at remote\n");
+    assert_contains(&remote.stderr, "It leaves out access tokens");
+    assert_eq!(cli.json("snapshot status full")["revision"], 2);
 }
 
 #[test]
@@ -123,7 +144,7 @@ fn backup_requires_a_file_in_an_existing_directory() {
     cli.fails_with(EXIT_PARSE_ERROR, "backup");
 
     // The error names the user's file, and not the temporary file next to it.
-    let stderr = cli.fails_with(EXIT_INTERRUPTED, "backup missing/x.db");
+    let stderr = cli.fails_with(EXIT_INTERRUPTED, "backup missing/x.db --store-only");
     // The error reads "could not open PATH (REASON)", so " (" shows that the path has no suffix.
     assert_contains(&stderr, "/x.db (");
 }
@@ -205,7 +226,7 @@ fn backup_to_standard_output_rejects_a_terminal_a_full_disk_and_the_ca() {
     assert_eq!(output.status.code(), Some(1));
 
     // This flag saves the cluster's certificate authority (CA) next to the backup file.
-    cli.fails_with(EXIT_BAD_ARGUMENTS, "backup - --with-authority");
+    cli.fails_with(EXIT_BAD_ARGUMENTS, "snapshot save - --with-authority");
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn commands_follow_a_link_to_the_owners_files_and_keep_their_owner() {
         cli.ok("wal verify data");
         cli.ok("defrag --data-dir data");
         cli.ok("snapshot save saved --data-dir data");
-        cli.ok("snapshot salvage salvaged --data-dir data");
+        cli.ok("recover --save salvaged --data-dir data");
 
         for (name, owner) in [("data/db/data.mdb", OWNER), ("saved", 0), ("salvaged", 0)] {
             assert_eq!(fs::metadata(server.path(name)).unwrap().uid(), owner, "{name}");
@@ -82,7 +82,7 @@ fn root_does_not_read_through_a_link() {
         let (server, cli) = stopped_server(mode);
         replace_with_link(&server, "data/db/data.mdb");
         cli.fails("snapshot save saved --data-dir data");
-        cli.fails("snapshot salvage salvaged --data-dir data");
+        cli.fails("recover --yes --save salvaged --data-dir data");
 
         fs::rename(server.path("private"), server.path("data/db/data.mdb")).unwrap();
         replace_with_link(&server, "data/wal");

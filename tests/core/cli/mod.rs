@@ -35,7 +35,6 @@ mod progress;
 mod recovery;
 mod rejected_member;
 mod reload;
-mod salvage;
 mod secrets;
 mod service_config;
 mod service_environment;

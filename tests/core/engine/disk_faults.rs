@@ -162,7 +162,7 @@ fn a_failed_sync_ends_all_writing() {
 
         let condition = member.health().damage_condition().unwrap();
         golden::assert_message("condition", &condition.details);
-        for step in ["restart solder", "another disk", "snapshot salvage", "`past/`"] {
+        for step in ["restart solder", "another disk", "recover --save", "solder restore"] {
             assert!(condition.fix.contains(step), "{condition}");
         }
     });

@@ -53,7 +53,7 @@
 //! The `solder wal` tools
 //!   dump                         Prints all segments, batches and records.
 //!   verify                       Prints a summary.
-//!   salvage [give_up]            Prints what a repair would discard. `give_up` carries it out.
+//!   discarded [applied=INDEX]    Prints the entries that the damage has lost.
 //! ```
 
 use std::fmt::Write as _;
@@ -65,7 +65,8 @@ use solder_base::types::{
     PutRequest,
 };
 use solder_wal::{
-    Inspector, Options, Record, Recovered, Salvage, Slot, StoreCheckpoint, Wal, WalItem, WalSummary,
+    DiscardedEntries, Inspector, Options, Record, Recovered, Slot, StoreCheckpoint, Wal, WalItem,
+    WalSummary,
 };
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{MEMBER, hard_state, members, options};
@@ -149,7 +150,7 @@ impl WalRunner {
             // The `solder wal` tools
             "dump" => self.dump()?,
             "verify" => self.output = self.inspect(&mut |_| {})?.to_string(),
-            "salvage" => self.salvage(args)?,
+            "discarded" => self.discarded(args)?,
 
             _ => return Err(format!("unknown command {name}").into()),
         }
@@ -256,25 +257,15 @@ impl WalRunner {
         Ok(inspector.inspect(&mut self.disk)?)
     }
 
-    fn salvage(&mut self, args: &mut Args) -> ScriptResult {
-        let mut discarded = Vec::new();
-        let on_discard = &mut |item: WalItem<'_>| discarded.push(item.to_string());
-        let Salvage::Needed(plan) = Salvage::assess(&mut self.disk, None, on_discard)? else {
-            return Ok(writeln!(self.output, "nothing to discard")?);
-        };
+    fn discarded(&mut self, args: &mut Args) -> ScriptResult {
+        let applied = Index(args.named("applied").map_or(Ok(0), |text: String| text.parse())?);
+        let checkpoint = StoreCheckpoint { applied, catching_up: false, members: &members() };
+        let discarded = DiscardedEntries::find(&mut self.disk, checkpoint)?;
 
-        for item in discarded {
-            writeln!(self.output, "discard: {item}")?;
+        for entry in discarded.readable.into_values() {
+            writeln!(self.output, "{}", WalItem::Record(&Record::Entry(entry)))?;
         }
-        writeln!(self.output, "{}", plan.damage)?;
-        writeln!(self.output, "keep: {}", plan.kept)?;
-        let files: Vec<String> = plan.slots().iter().map(Slot::to_string).collect();
-        writeln!(self.output, "affected files: {}", files.join(", "))?;
-
-        if args.flag("give_up") {
-            plan.execute(&mut self.disk, &mut Rng::with_seed(0))?;
-        }
-        Ok(())
+        Ok(writeln!(self.output, "unreadable={}", discarded.unreadable)?)
     }
 }
 

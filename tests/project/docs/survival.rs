@@ -26,7 +26,7 @@ const CELLS: &[(&str, [&str; 3])] = &[
         "A destroyed write in the WAL",
         [
             "the_advice_for_a_damaged_wal_keeps_the_earlier_writes",
-            "learner_keeps_the_writes_that_a_salvage_has_given_up",
+            "learner_keeps_the_writes_that_the_voters_wal_has_lost",
             "a_board_that_lost_a_write_does_not_elect_a_board_that_lacks_it",
         ],
     ),

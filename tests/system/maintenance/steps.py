@@ -62,7 +62,7 @@ def use_house(house: House, board: Board, random: Random) -> None:
     if not house.backups or random.random() < 0.3:
         file = f"{SHARED_DIR}/backup-{len(house.backups)}"
         # --with-authority also saves the cluster's CA, so that a restored cluster keeps its identity and its tokens.
-        eventually(lambda: sender.solder(f"backup {file} --with-authority"))
+        eventually(lambda: sender.solder(f"snapshot save {file} --with-authority"))
         house.backups.append(Backup(file, house.counter))
 
 
@@ -272,7 +272,7 @@ def reflash_and_restore(house: House, board: Board, random: Random) -> None:
 
 
 def lose_card(house: House, board: Board, random: Random) -> None:
-    """Follows "Replace one SD card" in docs/operate/backup.md."""
+    """Follows "Join the cluster" in docs/operate/backup.md."""
     with applications_running(house, board):
         backup = applications.back_up(board)
         member = random.choice(house.others(board))
@@ -287,7 +287,7 @@ def lose_card(house: House, board: Board, random: Random) -> None:
 
 
 def lose_all_cards(house: House, board: Board, random: Random) -> None:
-    """Follows "Restore the cluster" in docs/operate/backup.md."""
+    """Follows "Restore a backup" in docs/operate/backup.md."""
     with applications_running(house, random.choice(house.boards)):
         backups = {other: applications.back_up(other) for other in house.boards}
 

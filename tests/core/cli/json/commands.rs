@@ -140,12 +140,11 @@ const ADMIN_STEPS: &[Step] = &[
     Client("snapshot save snapshot.db"),
     Local("snapshot status snapshot.db"),
     Local("snapshot restore snapshot.db --data-dir restored"),
-    Local("snapshot salvage salvaged.db --data-dir restored"),
+    Local("recover --save rescued.backup"),
     Local("defrag --data-dir restored"),
     Local("restore backup.db --accesses none"),
 ];
-const WAL_STEPS: &[Step] =
-    &[Local("wal dump $DATA"), Local("wal verify $DATA"), Local("wal salvage $DATA")];
+const WAL_STEPS: &[Step] = &[Local("wal dump $DATA"), Local("wal verify $DATA")];
 
 #[test]
 #[ignore = "needs root"]

@@ -4,7 +4,7 @@
 //! - `solder recover` turns a board whose cluster has lost its quorum into a new cluster.
 //! - `solder join --fresh` discards it, and joins another cluster.
 //!
-//! Each board is a [`Service`]. `tests/system/recover.sh` repeats the main cases with real systemd.
+//! Each board is a [`Service`], except in `without_service`. `tests/system/recover.sh` repeats the main cases with real systemd.
 
 mod access_tokens;
 mod backup_files;
@@ -28,6 +28,7 @@ mod rewinds;
 mod safe_outputs;
 mod snapshot_flags;
 mod users;
+mod without_service;
 
 use std::fs;
 
@@ -123,7 +124,7 @@ fn value_of(board: &Service, key: &str) -> String {
     board.cli().retry(["get", key, "--print-value-only"]).trim().to_owned()
 }
 
-/// Saves a backup outside the data directory, and returns its path.
+/// Saves the store alone outside the data directory, and returns its path.
 #[track_caller]
 fn save_backup(board: &Service, name: &str) -> String {
     save_backup_with_flags(board, name, "")
@@ -132,7 +133,8 @@ fn save_backup(board: &Service, name: &str) -> String {
 #[track_caller]
 fn save_backup_with_flags(board: &Service, name: &str, flags: &str) -> String {
     let file = board.path(name).display().to_string();
-    board.cli().ok(format!("backup {file} {flags}"));
+    let command = if flags.contains("--full") { "backup" } else { "snapshot save" };
+    board.cli().ok(format!("{command} {file} {flags}"));
     file
 }
 

@@ -173,10 +173,9 @@ fn a_salvage_of_the_wal() {
     switch_all_off(&shed, &relays);
     cut_power(&shed).destroy_in_wal(FIRST_LOST);
 
-    let lost = shed.cli().current_dir(shed.dir()).ok("wal salvage data --give-up");
-    shed.systemctl("restart");
+    let lost = shed.cli().json("recover --yes")["losses"].to_string();
 
-    assert_contains(&lost, r#"put "devices/shed/pump/set" = "off""#);
+    assert_contains(&lost, r#""key":"devices/shed/pump/set""#);
     assert_all_stay_off(&shed, &relays);
     assert_status_names_what_was_kept(&shed);
 }
@@ -190,10 +189,8 @@ fn a_start_with_the_damaged_wal_and_then_a_salvage() {
     shed.systemctl("restart");
     wait_for_condition(&shed, "storage-damaged");
     relays.wait_until_on("radiator");
-    shed.systemctl("stop");
 
-    shed.cli().current_dir(shed.dir()).ok("wal salvage data --give-up");
-    shed.systemctl("restart");
+    shed.cli().ok("recover --yes");
 
     assert_all_stay_off(&shed, &relays);
 }
@@ -280,7 +277,7 @@ fn a_salvage_of_a_card_that_has_rejected_the_last_writes() {
     // Only this file has the command. Under systemd, it is in memory.
     fs::copy(shed.path("data/devices.live"), shed.path("card/devices.live")).unwrap();
 
-    shed.cli().current_dir(shed.dir()).ok("snapshot salvage salvaged --data-dir card");
+    shed.cli().current_dir(shed.dir()).ok("recover --save salvaged --data-dir card");
     stop_and_erase_data(&shed);
     relays.clear_history();
     restore_backup(&shed, &shed.path("salvaged").display().to_string());

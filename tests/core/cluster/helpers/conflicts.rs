@@ -11,8 +11,11 @@ pub(crate) fn wait_for_advice(cluster: &Cluster, candidates: &[usize]) -> usize 
     let keeper = wait::until_ok(wait::TIMEOUT, || {
         let statuses: Vec<_> = cluster.all().iter().map(|&at| status_text(cluster, at)).collect();
         let is_advised = |keeper: &usize| {
-            let advice = format!("`sudo solder recover` on m{keeper}");
+            let advice = format!("` (with the server stopped) on m{keeper}");
+            let own_command =
+                format!("solder recover --data-dir {}", cluster.data_dir(*keeper).display());
             statuses.iter().all(|status| status.contains(&advice) && !status.contains("Healthy"))
+                && statuses[*keeper].contains(&own_command)
         };
         candidates.iter().copied().find(is_advised).ok_or(statuses)
     });
@@ -32,15 +35,21 @@ pub(crate) fn status_text(cluster: &Cluster, member: usize) -> String {
     Vec::from_iter(output.stdout.split_whitespace()).join(" ")
 }
 
+#[track_caller]
+fn run_offline(cluster: &Cluster, member: usize, command: &str) {
+    cluster.cli(member).ok(format!("{command} --data-dir {}", cluster.data_dir(member).display()));
+}
+
 /// Makes a new cluster from the data of `keeper`, and adds one other board, which it returns.
 pub(crate) fn follow_advice(cluster: &mut Cluster, keeper: usize) -> usize {
     for member in cluster.all() {
         cluster.stop(member);
     }
-    cluster.spawn_with_members(keeper, &[keeper], &["--force-new-cluster"]);
+    run_offline(cluster, keeper, "recover --yes");
+    cluster.spawn_with_members(keeper, &[keeper], &[]);
 
     let other = cluster.all_but(keeper)[0];
-    cluster.wipe(other);
+    run_offline(cluster, other, "join --fresh --static");
     let is_learner = false;
     cluster.add_member(keeper, other, is_learner);
     cluster.spawn_with_members(other, &[keeper, other], &[JOIN_EXISTING]);

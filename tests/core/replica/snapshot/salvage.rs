@@ -126,8 +126,9 @@ impl Board {
         let out = out_dir.path().join("snapshot");
 
         let keep_doubtful = false;
-        let salvage = Salvage::read(self.0.path(), &out, keep_doubtful).unwrap();
-        salvage.save(SnapshotScope::Full).unwrap();
+        let salvage =
+            Salvage::read(self.0.path(), &out_dir.path().join("db"), keep_doubtful).unwrap();
+        salvage.write_snapshot(&mut fs::File::create(&out).unwrap(), &out).unwrap();
         let losses = salvage.losses().to_vec();
         drop(salvage);
 

@@ -16,11 +16,11 @@
 //! of each batch, oldest first. `sample.recover` opens a disk, and may repair it. A `Model` is the
 //! logical content of a WAL: its term, vote and entries.
 
+mod discarded;
 mod flipped_bits;
 mod invalid_files;
 mod repair;
 mod running;
-mod salvage;
 mod sample;
 
 use std::ops::Range;

@@ -90,6 +90,10 @@ pub(crate) fn run(args: BackupArgs, globals: GlobalArgs, printer: Printer) -> Cl
         Err(error) if error.code() == ErrorCode::PermissionDenied && !must_be_full => None,
         found => found?,
     };
+    // Backups take turns, because a board has one proof of access at a time.
+    let _turn = board.as_ref().and_then(|board| {
+        File::open(&board.settings.data_dir).ok().filter(|dir| dir.lock().is_ok())
+    });
     match board {
         Some(board) if save::is_stdout(&args.file) && args.keep.is_none() => {
             stream(&board, globals)

@@ -1,7 +1,7 @@
 //! A single board has no peer to copy from. It must keep its files, and give advice that works.
 
 use serde_json::json;
-use test_support::{Cli, Server, Service, assert_contains, require, wait};
+use test_support::{Server, Service, assert_contains, require, wait};
 
 use super::card::Card;
 use super::fixture::{
@@ -16,16 +16,6 @@ fn advised_command<'a>(advice: &'a str, name: &str) -> &'a str {
     let mut commands = spans.filter_map(|span| span.strip_prefix("solder "));
     let command = commands.find(|command| command.starts_with(name));
     command.unwrap_or_else(|| panic!("`solder {name}` is not in: {advice}"))
-}
-
-/// Runs a salvage command, and confirms the loss if the command asks for that.
-#[track_caller]
-fn salvage(cli: &Cli, command: &str) {
-    let output = cli.run(command);
-    if !output.is_success() {
-        assert_contains(&output.stderr, "--give-up");
-        cli.ok(format!("{command} --give-up"));
-    }
 }
 
 fn wait_for_advice(board: &Service) -> String {
@@ -58,11 +48,14 @@ fn the_advice_for_a_damaged_database_loses_only_the_damaged_key() {
         assert!(!text.contains("another") && !text.contains("invite"), "{text}");
     }
     cli.fails("backup backup.db");
-    board.systemctl("stop");
-    salvage(&cli, advised_command(&advice, "snapshot salvage"));
+    let recover = advised_command(&advice, "recover");
+    let starts = board.start_count();
+    assert_contains(&cli.fails(recover), NOTE_KEY);
+    assert_contains(&cli.run([recover, "--dry-run"]).stderr, NOTE_KEY);
     assert!(card.image() == damaged, "the files have changed");
+    assert_eq!(board.start_count(), starts);
 
-    cli.ok(advised_command(&advice, "restore"));
+    cli.ok([recover, "--yes"]);
     wait::until_ok(wait::TIMEOUT, || check_in_service(board.address()));
     let mut keys = read_local(board.address(), SETTINGS_PREFIX).unwrap();
     keys.entry(NOTE_KEY.to_owned()).or_insert_with(|| NOTE.to_owned());
@@ -88,17 +81,17 @@ fn the_advice_for_a_damaged_wal_keeps_the_earlier_writes() {
     server.spawn();
     let condition = server.wait_for_condition(DAMAGED);
     let advice = condition["fix"].as_str().unwrap();
-    let refusal = server.cli().fails(advised_command(advice, "wal salvage"));
-    assert_contains(&refusal, "is in use");
+    let recover = advised_command(advice, "recover");
+    assert_contains(&server.cli().fails(recover), "Stop the server");
     assert!(server.terminate().success());
     assert!(card.image() == damaged, "the files have changed");
 
     let cli = server.cli().current_dir(server.dir());
-    salvage(&cli, advised_command(advice, "snapshot salvage"));
+    cli.ok(format!("{recover} --yes --save salvaged.snap"));
     let export = cli.json(["export", SETTINGS_PREFIX, "--backup", "salvaged.snap"]);
     assert_eq!(export["keys"], json!(settings()));
 
-    salvage(&cli, advised_command(advice, "wal salvage"));
+    cli.ok(format!("{recover} --yes"));
     server.start();
     server.cli().ok("put alarm off");
     assert_eq!(read_local(server.address(), SETTINGS_PREFIX).unwrap(), settings());

@@ -6,7 +6,7 @@ use test_support::{Cluster, assert_contains, require, wait};
 use super::devices::wait_for_heater;
 use super::fixture::{card_of, read_local};
 use crate::cluster::helpers::conflicts::{follow_advice, status_text, wait_for_advice};
-use crate::cluster::helpers::{local_value, wait_for_local_value};
+use crate::cluster::helpers::wait_for_local_value;
 use crate::devices::fixture::{cut_power, install_recording_relay, recorded_levels, set_config};
 
 const VOTER: usize = 0;
@@ -135,23 +135,19 @@ fn a_conflict_stops_a_heater_immediately_and_outlasts_a_restart() {
 
 #[test]
 #[ignore = "slow"]
-fn learner_keeps_the_writes_that_a_salvage_has_given_up() {
+fn learner_keeps_the_writes_that_the_voters_wal_has_lost() {
     let mut cluster = start_two_boards();
     write_late_keys(&cluster);
     cluster.kill(VOTER);
-    cluster.stop(LEARNER);
-
     card_of(&cluster, VOTER).destroy_in_wal(FIRST_LATE_KEY);
-    let dir = cluster.data_dir(VOTER);
-    cluster.cli(VOTER).ok(["wal", "salvage", dir.to_str().unwrap(), "--give-up"]);
-    cluster.spawn(VOTER);
-    cluster.put(VOTER, "door", "locked");
-    cluster.spawn(LEARNER);
 
-    cluster.server(VOTER).wait_for_condition("data-conflict");
-    assert!(cluster.client(VOTER).put(b"door", b"open").is_err());
-    assert_eq!(local_value(&cluster, VOTER, "door").as_deref(), Some("locked"));
-    assert_advice_shows_both_copies(&mut cluster, LEARNER);
+    let dir = cluster.data_dir(VOTER);
+    let recover = ["recover", "--yes", "--data-dir", dir.to_str().unwrap()];
+    assert_contains(&cluster.cli(VOTER).fails(recover), "m1 is running and has newer data");
+
+    cluster.spawn(VOTER);
+    let rejoined = follow_advice(&mut cluster, LEARNER);
+    assert_eq!(read_local(cluster.address(rejoined), "late/").unwrap().len(), LATE_WRITES);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Damages one block of the database or WAL of a single board with devices.
 //!
 //! Its frost rule, a local "off" and `status` must work after every damage, and no backup may be
-//! wrong. The board may wait for a person only if `solder snapshot salvage` would lose more than
+//! wrong. The board may wait for a person only if `solder recover` would lose more than
 //! history too. `ROUNDS` sets the number of trials.
 
 use std::collections::BTreeMap;
@@ -172,7 +172,7 @@ impl Trial {
         self.server.kill();
         let cli = self.server.cli().current_dir(self.server.dir());
         let data_dir = self.card.0.to_str().unwrap();
-        let report = cli.json(["snapshot", "salvage", "rest", "--give-up", "--data-dir", data_dir]);
+        let report = cli.json(["recover", "--dry-run", "--data-dir", data_dir]);
 
         let loss = elements(&report["losses"]).iter().find(|loss| loss["kind"] != "history");
         let loss = loss.expect("the board waits for a person only if it has lost current data");

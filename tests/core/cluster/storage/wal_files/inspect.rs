@@ -1,6 +1,4 @@
-//! Tests of the `solder wal` commands that only read: `dump`, `verify`, and `salvage` without
-//! `--give-up`. With that flag, `salvage` discards a damaged record and everything after it.
-//! Without the flag, it only shows what would be lost. `fixture.rs` shows the sample's layout.
+//! Tests of `solder wal dump` and `solder wal verify`. `fixture.rs` shows the sample's layout.
 //!
 //! The sample write-ahead log (WAL) has the files `00.seg` to `04.seg`. Each has two header blocks
 //! of 4096 bytes, and then *batches*: records that were synced together. `03.seg` holds only the
@@ -162,7 +160,7 @@ fn commands_find_no_wal_if_all_files_are_garbage() {
     check_commands_fail(&files);
 }
 
-const READ_ONLY_COMMANDS: [&str; 3] = ["dump", "verify", "salvage"];
+const READ_ONLY_COMMANDS: [&str; 2] = ["dump", "verify"];
 
 /// Checks that each command succeeds and changes no file.
 fn check_commands_succeed(files: &WalFiles) {

@@ -5,4 +5,3 @@ mod directory;
 mod fixture;
 mod inspect;
 mod old_formats;
-mod salvage;

@@ -192,8 +192,8 @@ impl Trial {
     fn salvage(&self, dir: &Path) -> Verdict {
         std::os::unix::fs::symlink(self.sample.0.join("wal"), dir.join("wal")).unwrap();
         let out = dir.join("salvaged");
-        let salvage = Salvage::read(dir, &out, false).unwrap();
-        salvage.save(SnapshotScope::Full).unwrap();
+        let salvage = Salvage::read(dir, &dir.join("rebuilt"), false).unwrap();
+        salvage.write_snapshot(&mut std::fs::File::create(&out).unwrap(), &out).unwrap();
         let losses = salvage.losses();
 
         let found = snapshot::extract(&out, |_| true).unwrap();

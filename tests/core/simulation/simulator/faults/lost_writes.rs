@@ -1,9 +1,9 @@
 //! The faults that can fork the history: disks that lose their last synced writes at a power cut,
-//! and an operator who salvages a WAL. `fork_checks` has the guarantees.
+//! and a sole voter that continues without the end of its WAL. `fork_checks` has the guarantees.
 
-use solder_base::types::NodeId;
+use solder_base::types::{Bugs, NodeId};
 use solder_mvcc::store::Store;
-use solder_wal::{Salvage, StoreCheckpoint};
+use solder_wal::{Options, Record, StoreCheckpoint, Wal};
 
 use crate::simulator::node::CLUSTER_ID;
 use crate::simulator::rng::RngExt;
@@ -38,7 +38,8 @@ impl Simulation {
         }
     }
 
-    /// Runs `wal salvage` on a node that has refused to start, and starts it again.
+    /// Discards the damaged end of the WAL of a node that has refused to start, and starts it again
+    /// in the same cluster. An operator can do that to a member of version 0.6.0.
     pub fn salvage_wal(&mut self, id: NodeId) {
         let storage = &self.nodes[&id].storage;
         let store = Store::open(storage.database.open().unwrap(), self.store_options(id));
@@ -49,10 +50,15 @@ impl Simulation {
             members: store.membership(),
         };
 
-        let mut disk = storage.wal_disk.clone();
-        if let Ok(Salvage::Needed(plan)) =
-            Salvage::assess(&mut disk, Some((CLUSTER_ID, checkpoint)), &mut |_| {})
-            && plan.execute(&mut disk, &mut self.rng).is_ok()
+        let segment_bytes = self.config.limits.wal_segment_bytes;
+        let options =
+            Options { segment_bytes, cluster: CLUSTER_ID, member: id, bugs: Bugs::default() };
+        let disk = storage.wal_disk.clone();
+        if let Ok((mut wal, log)) =
+            Wal::open_for_repair(disk, options, Some(checkpoint), self.rng.fork())
+            && log.loss.is_some()
+            && wal.write(&[Record::HardState(log.hard_state)], &log.members).is_ok()
+            && wal.sync().is_ok()
         {
             trace::log(self.now, || format!("{id} is salvaged"));
             self.node_mut(id).storage.damage.was_wal_damaged = true;
