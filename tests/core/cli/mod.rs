@@ -44,5 +44,6 @@ mod stream_failover;
 mod terminal;
 mod trace;
 mod units;
+mod unsafe_storage;
 mod users;
 mod watch;

@@ -1,7 +1,8 @@
-//! Detects file systems that put data at risk (in memory, FAT, network), and controls copy-on-write
-//! on btrfs.
+//! Detects file systems that put data at risk (in memory, never synced, FAT, network), and controls
+//! copy-on-write on btrfs.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use rustix::fs::{IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, statfs};
@@ -9,7 +10,7 @@ use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::system::sysinfo;
 
-use super::BlockDevice;
+use super::{BlockDevice, create_temporary};
 
 /// File system types, from `linux/magic.h`.
 const TMPFS: u32 = 0x0102_1994;
@@ -31,22 +32,34 @@ pub enum VolatileStorage {
     Overlay,
 }
 
-/// Detects whether changes to this file are lost at a reboot. Returns `None` if they are not, as
-/// far as can be told. The file must have been opened for writing before, because that moves it to
-/// the upper layer of an overlay.
-pub fn detect_volatile(file: &Path) -> Option<VolatileStorage> {
-    let handle = File::open(file).ok()?;
-    let stat = fstatfs(&handle).ok()?;
-
-    match fs_type(&stat) {
+/// Detects whether changes to this file or directory are lost at a reboot. Returns `None` if they
+/// are not, as far as can be told. A file must have been opened for writing before, because that
+/// moves it to the upper layer of an overlay.
+pub fn detect_volatile(path: &Path) -> Option<VolatileStorage> {
+    match fs_type(&statfs(path).ok()?) {
         TMPFS | RAMFS => Some(VolatileStorage::Memory),
-        OVERLAYFS if is_overlay_in_memory(&handle) => Some(VolatileStorage::Overlay),
+        OVERLAYFS if is_overlay_in_memory(&open_upper_file(path)?) => {
+            Some(VolatileStorage::Overlay)
+        }
         OVERLAYFS => None,
-        _ if BlockDevice::of(file).is_some_and(|device| device.is_memory()) => {
+        _ if BlockDevice::of(path).is_some_and(|device| device.is_memory()) => {
             Some(VolatileStorage::Memory)
         }
         _ => None,
     }
+}
+
+/// Opens a file on an overlay. A directory does not reveal the upper layer, so it gets a new file
+/// for a moment.
+fn open_upper_file(path: &Path) -> Option<File> {
+    if !path.is_dir() {
+        return File::open(path).ok();
+    }
+
+    let probe = path.join(".probe");
+    let file = create_temporary(&probe).ok()?;
+    fs::remove_file(probe).ok()?;
+    Some(file)
 }
 
 /// A file system that is unsuitable for durable data.
@@ -55,6 +68,8 @@ pub enum UnsuitableFs {
     /// It has neither a journal nor permissions.
     Fat,
     Network,
+    /// An overlay with the option `volatile`, which ignores every sync.
+    Unsynced,
 }
 
 /// Detects a file system that may lose or block this file. Returns `None` if none is detected.
@@ -63,8 +78,30 @@ pub fn detect_unsuitable(file: &Path) -> Option<UnsuitableFs> {
     match fs_type(&stat) {
         FAT | EXFAT => Some(UnsuitableFs::Fat),
         NFS | CIFS | SMB2 => Some(UnsuitableFs::Network),
+        OVERLAYFS if mount_options(file)?.split(',').any(is_volatile_option) => {
+            Some(UnsuitableFs::Unsynced)
+        }
         _ => None,
     }
+}
+
+/// The spelling depends on the kernel's version.
+fn is_volatile_option(option: &str) -> bool {
+    matches!(option, "volatile" | "fsync=volatile")
+}
+
+/// The options of the file system that holds this file. The mount's ID identifies it even behind
+/// links and bind mounts. See `proc_pid_fdinfo(5)` and `proc_pid_mountinfo(5)`.
+fn mount_options(file: &Path) -> Option<String> {
+    let handle = File::open(file).ok()?;
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", handle.as_raw_fd())).ok()?;
+    let mount_id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
+
+    // The path of another mount need not be UTF-8.
+    let mounts = fs::read("/proc/self/mountinfo").ok()?;
+    let mounts = String::from_utf8_lossy(&mounts);
+    let mount = mounts.lines().find(|line| line.split(' ').next() == Some(mount_id))?;
+    mount.rsplit(' ').next().map(str::to_owned)
 }
 
 /// The file system's magic number, as 32 bits. The field is signed on some platforms and wider on

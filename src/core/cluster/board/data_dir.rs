@@ -267,6 +267,11 @@ pub fn tls_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(TLS)
 }
 
+/// The folders whose files must survive a power cut. Each may be a link or a mount point.
+pub fn durable_dirs(data_dir: &Path) -> [PathBuf; 4] {
+    [WAL, DB, record::DIR, TLS].map(|name| data_dir.join(name))
+}
+
 /// The folder of the certificate and key that `--auto-tls` generates.
 pub fn auto_tls_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(FIXTURES).join("client")

@@ -27,8 +27,8 @@ pub use self::addresses::{
 };
 pub use self::cluster_address::service_address;
 pub use self::data_dir::{
-    DataDir, auto_tls_dir, check_not_foreign, cluster, data_dir_of, data_format, has_data,
-    incarnation, is_in_use, lock_data_dir, member_id, member_name, tls_dir,
+    DataDir, auto_tls_dir, check_not_foreign, cluster, data_dir_of, data_format, durable_dirs,
+    has_data, incarnation, is_in_use, lock_data_dir, member_id, member_name, tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
 pub use self::former_cluster::has_former_peer;
