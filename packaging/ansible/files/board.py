@@ -29,6 +29,7 @@ AUTOMATIC_PREFIXES = (b"devices/", b"services/", b"solder/", b"/_solder/")
 # More keys than a board writes automatically.
 KEYS_MAX = 5000
 POLL_INTERVAL_S = 1
+FAILOVER_VOTERS_MIN = 3
 
 
 class BoardError(Exception):
@@ -140,11 +141,20 @@ class Board:
         self.run("solder", "endpoint", "health")
 
     def check_restartable(self) -> None:
-        """No other voter is missing, so that a restart cannot be the second failure."""
+        """The other voters can continue without this board, so that a restart cannot be the second failure."""
         status, own = self.status()
         for board in status["boards"]:
             if board is not own and is_voter(board) and not is_current(board):
                 raise BoardError(f"the voter {board['name']} is offline or behind")
+
+        # One or two voters never have a voter to spare. Only the server knows about disks and links.
+        quorum = status.get("quorum", {})
+        if quorum.get("voters", 0) >= FAILOVER_VOTERS_MIN:
+            if own["name"] in quorum["critical"]:
+                raise BoardError(status["summary"])
+            # This also tests the disks of an idle cluster. It would wait for an offline learner, or for this board.
+            if all(is_current(board) for board in status["boards"]):
+                self.run("solder", "status", "--wait=1s")
 
     def wait_for(self, check: Callable[[], None]) -> None:
         deadline = time.monotonic() + self.timeout_s

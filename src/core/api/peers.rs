@@ -1,4 +1,4 @@
-//! Polls the other boards for their `BoardReport`s.
+//! Polls the other boards for their `BoardReport`s, and the leader for a `VoterCheck`.
 //!
 //! Polling runs only while a client is viewing the boards, and all clients share the responses.
 //! Requests go over the peer connections (see `board_calls`).
@@ -11,6 +11,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::zip;
 use serde_json::Value;
 use solder_base::input::Url;
 use solder_base::signal::{Job, join_all};
@@ -18,7 +19,7 @@ use solder_base::tls::Trust;
 use solder_base::types::{Error, NodeId};
 use solder_client::client::{Endpoint, PlainRequest, Security, send_plain};
 use solder_cluster::access::AccessUrl;
-use solder_cluster::member::{Member, MemberInfo};
+use solder_cluster::member::{CheckMode, Member, MemberInfo, VoterCheck};
 use solder_replica::BoardCallError;
 
 use super::board_calls::{self, BoardCall, CallFailure};
@@ -75,6 +76,7 @@ type PollResults = BTreeMap<NodeId, PollResult>;
 #[derive(Default)]
 pub struct BoardPoller {
     results: RefCell<PollResults>,
+    voter_check: RefCell<Option<VoterCheck>>,
     /// The boards that timed out in the last poll.
     timed_out: RefCell<BTreeSet<NodeId>>,
     polled_at: Cell<Option<Instant>>,
@@ -86,6 +88,10 @@ pub struct BoardPoller {
 impl BoardPoller {
     pub(super) fn status(&self, id: NodeId) -> PollResult {
         self.results.borrow().get(&id).cloned().unwrap_or(Err(PollError::NotPolled))
+    }
+
+    pub(super) fn voter_check(&self) -> Option<VoterCheck> {
+        self.voter_check.borrow().clone()
     }
 
     /// Returns the reports of the boards that have responded to the last poll.
@@ -134,8 +140,9 @@ impl BoardPoller {
             };
             self.store(info.id, result);
         };
+        let check = async { self.voter_check.replace(member.check_voters(CheckMode::Plain).await) };
 
-        join_all(others.iter().map(&poll)).await;
+        zip(join_all(others.iter().map(&poll)), Box::pin(check)).await;
         self.polled_at.set(Some(Instant::now()));
     }
 

@@ -233,6 +233,7 @@ async fn take_snapshot(api: &Api, poll: impl Future) -> Result<Rc<BoardsSnapshot
         responding_board: api.member.name(),
         conditions: all_conditions.into_iter().filter(is_about_cluster).collect(),
         notes: local_report.cluster_notes.clone(),
+        voter_check: api.overview.peers.voter_check(),
     };
     let status = Rc::new(BoardsSnapshot { boards, cluster });
     api.overview.cache.set(&status);

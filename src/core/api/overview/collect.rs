@@ -6,12 +6,13 @@ use std::time::Duration;
 use futures_lite::future::zip;
 use solder_base::signal::within;
 use solder_base::types::Error;
+use solder_cluster::member::CheckMode;
 
 use super::boards::{self, BoardsSnapshot};
 use super::stored;
 use crate::Api;
 use crate::auth::Caller;
-use crate::status::ClusterStatus;
+use crate::status::{ClusterInfo, ClusterStatus};
 
 /// How long `solder status` waits for the store. The command gives up after five seconds.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,6 +26,24 @@ pub(super) async fn available_status(api: &Api, caller: &Caller) -> Result<Clust
     let (snapshot, parts) = zip(read_boards(api, polls_peers), parts).await;
 
     Ok(assemble(api, caller, &*snapshot?, parts).await)
+}
+
+/// Like `available_status`, but tests the voters' disks with a write. Fails if that is not possible.
+pub(super) async fn tested_status(api: &Api, caller: &Caller) -> Result<ClusterStatus, Error> {
+    api.member.wait_replayed().await;
+
+    let polls_peers = true;
+    let reads = zip(read_boards(api, polls_peers), available_parts(api, caller, polls_peers));
+    let ((snapshot, parts), check) =
+        zip(reads, api.member.check_voters(CheckMode::WithWrite)).await;
+
+    let BoardsSnapshot { boards, cluster } = &*snapshot?;
+    let voter_check = Some(check.ok_or(Error::Timeout)?);
+    let tested = BoardsSnapshot {
+        boards: boards.clone(),
+        cluster: ClusterInfo { voter_check, ..cluster.clone() },
+    };
+    Ok(assemble(api, caller, &tested, parts).await)
 }
 
 /// Returns what `solder status` would show for these boards. It waits for no poll and no probe.

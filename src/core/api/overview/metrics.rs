@@ -21,7 +21,7 @@ use super::collect::complete_status;
 use crate::Api;
 use crate::auth::Caller;
 use crate::codec::prometheus::{MetricsWriter, escape, metrics};
-use crate::status::{BoardState, BoardStatus, Cause, Causes, ClusterStatus, Voters};
+use crate::status::{BoardState, Cause, Causes, ClusterStatus};
 
 /// The time for the store, after a request to a leader that has just failed. The sum is far below
 /// Prometheus's default scrape timeout of 10 seconds.
@@ -87,7 +87,7 @@ async fn write_status(page: &mut MetricsWriter, status: &ClusterStatus) {
     write_conditions(page, &status.conditions);
     write_consequences(page, status);
     slice.yield_if_over().await;
-    write_boards(page, &status.boards);
+    write_boards(page, status);
     for part in &status.parts {
         part.write_metrics(status, page);
         slice.yield_if_over().await;
@@ -129,9 +129,9 @@ fn write_consequences(page: &mut MetricsWriter, status: &ClusterStatus) {
     }
 }
 
-fn write_boards(page: &mut MetricsWriter, boards: &[BoardStatus]) {
+fn write_boards(page: &mut MetricsWriter, status: &ClusterStatus) {
     let mut tally = Tally::new("state", BOARD_STATES);
-    for board in boards {
+    for board in &status.boards {
         let state = match board.state {
             BoardState::Offline => "offline",
             BoardState::Warning => "warning",
@@ -145,7 +145,7 @@ fn write_boards(page: &mut MetricsWriter, boards: &[BoardStatus]) {
     metrics! { page,
         gauges "solder_cluster_board_state" = tally.series(), "1 for each board. The state is 'good', 'warning', 'offline' or 'unknown'.";
         gauges "solder_cluster_boards" = tally.counts(), "The number of boards in each state.";
-        gauge "solder_cluster_spare_voters" = Voters::of(boards).spare(), "How many more voters may fail before writes stop. Negative without a quorum.";
+        gauge "solder_cluster_spare_voters" = status.failover().spare, "How many more voters may fail before writes stop. Negative without a quorum.";
     }
 }
 

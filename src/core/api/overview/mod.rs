@@ -2,7 +2,7 @@
 //! and to the alert program.
 //!
 //! ```text
-//!   /page/overview     a `ClusterStatus`
+//!   /page/overview     a `ClusterStatus`. With `?test-write`, the voters first sync a write
 //!   /page/board        this board's `BoardReport`
 //! ```
 //!
@@ -36,6 +36,7 @@ pub(super) use self::metrics::cluster_metrics;
 pub use self::metrics::poll_after_scrapes;
 use super::Api;
 use super::auth::Caller;
+use super::codec::query::parse_lenient;
 use super::codec::text::{self, send_json};
 use super::codec::{ApiError, ApiResult, Code, HandlerResult};
 use super::lists::{List, ListKind};
@@ -105,8 +106,14 @@ pub async fn handle_get(
 async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.require(caller, Need::Authenticated).await?;
 
+    let tests_write = parse_lenient(exchange.query()).flag("test-write")?;
     let build = async {
-        Ok(List::json_text(Box::pin(collect::available_status(api, caller)).await?.to_json()))
+        let status = if tests_write {
+            Box::pin(collect::tested_status(api, caller)).await?
+        } else {
+            Box::pin(collect::available_status(api, caller)).await?
+        };
+        Ok(List::json_text(status.to_json()))
     };
     api.send_list(ListKind::STATUS, caller, exchange, build).await
 }

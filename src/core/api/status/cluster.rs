@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use solder_base::order;
 use solder_client::rpc::{Condition, conditions};
+use solder_cluster::member::VoterCheck;
 
 use super::board::BoardStatus;
+use super::failover::Failover;
 use super::headline::Headline;
 use super::part::StatusPart;
 use crate::codec::text::json_text;
@@ -21,6 +23,9 @@ pub struct ClusterStatus {
     #[serde(skip)]
     pub headline_parts: Headline,
     pub is_healthy: bool,
+    /// For scripts. Use [`ClusterStatus::failover`], which also works on a received status.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<Failover>,
     /// The client's permissions may hide problems.
     pub is_partial: bool,
     /// The conditions of all parts, with the most severe first.
@@ -47,6 +52,9 @@ pub struct ClusterInfo {
     pub conditions: Vec<Condition>,
     /// The conditions for older clients. See `compat`.
     pub notes: Vec<String>,
+    /// The result of the latest check, if it has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub voter_check: Option<VoterCheck>,
 }
 
 /// The failure of a *task*: a long-running command such as `solder render`.
@@ -73,15 +81,16 @@ impl ClusterStatus {
         json
     }
 
-    /// Sorts the boards, adds the conditions of all parts to `conditions`, and sets `headline` and
-    /// `is_healthy`.
+    /// Sorts the boards, adds the conditions of all parts to `conditions`, and sets `headline`,
+    /// `is_healthy` and `quorum`.
     pub fn summarize(&mut self) {
         order::sort_by(&mut self.boards, BoardStatus::display_order);
 
         let mut found = self.conditions_of_parts();
         found.append(&mut self.conditions);
         let notes = self.parts.iter().flat_map(|part| part.headline_notes()).collect();
-        let headline = Headline::of(&self.boards, &found, notes);
+        let failover = Failover::of(&self.boards, &found, self.cluster.voter_check.as_ref());
+        let headline = Headline::of(&self.boards, &found, &failover, notes);
 
         let is_blocked = found.iter().any(Condition::blocks_writes);
         let has_offline_board =
@@ -94,7 +103,13 @@ impl ClusterStatus {
         self.headline = headline.to_line();
         self.is_healthy = headline.is_healthy;
         self.headline_parts = headline;
+        self.quorum = Some(failover);
         self.conditions = found;
+    }
+
+    /// Decides how many voters may fail. The status must be summarized or received.
+    pub fn failover(&self) -> Failover {
+        Failover::of(&self.boards, &self.conditions, self.cluster.voter_check.as_ref())
     }
 
     fn conditions_of_parts(&self) -> Vec<Condition> {

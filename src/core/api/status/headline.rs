@@ -2,11 +2,10 @@
 //! failures it tolerates.
 
 use serde::Serialize;
-use solder_base::input::natural_order;
-use solder_base::order;
 use solder_client::rpc::Condition;
 
-use super::board::{BoardRole, BoardState, BoardStatus};
+use super::board::{BoardState, BoardStatus};
+use super::failover::Failover;
 
 /// The headline only counts further problems.
 const NAMES_MAX: usize = 2;
@@ -21,28 +20,23 @@ pub struct Headline {
     tolerance: Option<String>,
     advice: Option<&'static str>,
     pub(super) is_healthy: bool,
-    quorum: Quorum,
-}
-
-/// Numbers of voters.
-#[derive(Default, Serialize)]
-struct Quorum {
-    voters: usize,
-    online: usize,
-    needed: usize,
-    /// How many of the offline voters must start before there is a quorum.
-    missing: usize,
-    spare: i64,
+    quorum: Failover,
 }
 
 impl Headline {
     /// `notes` are named after the problems.
-    pub(super) fn of(boards: &[BoardStatus], found: &[Condition], notes: Vec<String>) -> Headline {
+    pub(super) fn of(
+        boards: &[BoardStatus],
+        found: &[Condition],
+        failover: &Failover,
+        mut notes: Vec<String>,
+    ) -> Headline {
         let is_blocked = found.iter().any(Condition::blocks_writes);
-        let verdict = Verdict::of(boards, found);
-        let quorum = Voters::of(boards).counts();
+        let verdict = Verdict::of(boards, found, failover);
+        let quorum = failover.clone();
+        notes.extend(failover.fault.clone());
 
-        match fault_tolerance(boards, is_blocked, verdict) {
+        match fault_tolerance(boards, failover, is_blocked, verdict) {
             Tolerance::Blocked(text) => Headline { text, quorum, ..Headline::default() },
             Tolerance::Writable(tolerance) => Headline {
                 text: match name_problems(found, notes) {
@@ -95,14 +89,18 @@ enum Verdict {
     NeedsAttention,
     /// A new leader does not know yet which boards are online.
     Connecting,
+    /// A disk or a link has failed too recently to have a condition.
+    Degraded,
 }
 
 impl Verdict {
-    fn of(boards: &[BoardStatus], found: &[Condition]) -> Verdict {
+    fn of(boards: &[BoardStatus], found: &[Condition], failover: &Failover) -> Verdict {
         if found.iter().any(Condition::needs_attention) {
             Verdict::NeedsAttention
         } else if boards.iter().any(|board| board.state == BoardState::Unknown) {
             Verdict::Connecting
+        } else if failover.fault.is_some() {
+            Verdict::Degraded
         } else {
             Verdict::Healthy
         }
@@ -115,46 +113,14 @@ enum Tolerance {
     Blocked(String),
 }
 
-/// The voters among the boards.
-pub(crate) struct Voters<'a> {
-    count: usize,
-    online: usize,
-    /// The voters that are online and not [stale](BoardStatus::is_stale).
-    current: Vec<&'a BoardStatus>,
-}
-
-impl<'a> Voters<'a> {
-    pub(crate) fn of(boards: &'a [BoardStatus]) -> Voters<'a> {
-        let voters = || boards.iter().filter(|board| board.role != BoardRole::Learner);
-        let online = || voters().filter(|board| !board.is_offline());
-        let current = online().filter(|board| !board.is_stale).collect();
-
-        Voters { count: voters().count(), online: online().count(), current }
-    }
-
-    fn quorum(&self) -> usize {
-        self.count / 2 + 1
-    }
-
-    fn counts(&self) -> Quorum {
-        Quorum {
-            voters: self.count,
-            online: self.online,
-            needed: self.quorum(),
-            missing: self.quorum().saturating_sub(self.online),
-            spare: self.spare(),
-        }
-    }
-
-    /// How many more voters may fail before writes stop. Negative without a quorum.
-    pub(crate) fn spare(&self) -> i64 {
-        self.current.len() as i64 - self.quorum() as i64
-    }
-}
-
-/// Describes how many more boards may fail before writes stop. Only [`Voters::current`] count.
-/// `is_blocked`: some condition says that writes are blocked.
-fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -> Tolerance {
+/// Describes how many more boards may fail before writes stop. `is_blocked`: some condition says
+/// that writes are blocked.
+fn fault_tolerance(
+    boards: &[BoardStatus],
+    failover: &Failover,
+    is_blocked: bool,
+    verdict: Verdict,
+) -> Tolerance {
     let total = boards.len();
     if total == 1 {
         if boards[0].is_stale {
@@ -164,10 +130,7 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         return Tolerance::Writable(text.to_owned());
     }
 
-    let voters = Voters::of(boards);
-    let quorum = voters.quorum();
-    let Voters { count: voter_count, online, current } = voters;
-
+    let Failover { voters: voter_count, online, current, needed: quorum, .. } = *failover;
     if online < quorum {
         let noun = if voter_count == total { "boards" } else { "voters" };
         return Tolerance::Blocked(format!(
@@ -175,8 +138,8 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         ));
     }
 
-    if current.len() < quorum {
-        let subject = match current.len() {
+    if current < quorum {
+        let subject = match current {
             0 if voter_count == 1 => "the only voter cannot".to_owned(),
             0 => "no voter can".to_owned(),
             count => format!("only {count} of {voter_count} voters can"),
@@ -200,17 +163,13 @@ fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -
         ));
     }
 
-    Tolerance::Writable(match current.len() - quorum {
-        0 => no_failover_headline(total, &current),
+    Tolerance::Writable(match failover.spare {
+        0 if failover.critical.is_empty() => format!("{total} boards, failover is not confirmed"),
+        0 => {
+            let names = failover.critical.join(" or ");
+            format!("{total} boards, no failover: writes stop if {names} fails")
+        }
         1 => format!("{total} boards, tolerates 1 failure"),
         spare => format!("{total} boards, tolerates {spare} failures"),
     })
-}
-
-/// Returns the headline for a cluster that needs every one of its current voters.
-fn no_failover_headline(total: usize, current_voters: &[&BoardStatus]) -> String {
-    let mut names: Vec<&str> = current_voters.iter().map(|board| board.name.as_str()).collect();
-    order::sort_by(&mut names, |left, right| natural_order(left, right));
-
-    format!("{total} boards, no failover: writes stop if {} fails", names.join(" or "))
 }

@@ -4,6 +4,7 @@
 //! - `board` defines the status of a board, and `part` what an extension adds.
 //! - `cluster` combines them, and collects their [conditions](solder_client::rpc::Condition).
 //! - `causes` finds the problem that explains a condition, and `consequences` lists its effects.
+//! - `failover` decides how many voters may fail.
 //! - `headline` sums up the status in one line.
 //! - `restart` decides whether a board may be stopped.
 //! - `compat` converts what other versions send.
@@ -16,6 +17,7 @@ mod causes;
 mod cluster;
 mod compat;
 mod consequences;
+mod failover;
 mod headline;
 mod part;
 mod restart;
@@ -32,6 +34,6 @@ pub use self::cluster::{ClusterInfo, ClusterStatus, TaskFailure};
 pub use self::compat::ReceivedStatus;
 pub(crate) use self::compat::to_notes;
 pub use self::consequences::{Consequence, Impact, Problem, describe_consequences};
+pub use self::failover::Failover;
 pub use self::headline::Headline;
-pub(crate) use self::headline::Voters;
 pub use self::part::{AlarmWatch, Explainer, StatusPart};

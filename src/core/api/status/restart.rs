@@ -1,8 +1,10 @@
-//! Decides whether it is safe to stop a board, for a rolling restart.
+//! Decides whether it is safe to stop a board, for a rolling restart: the cluster must have a
+//! spare voter (see `failover`), and every board must be back from its own restart.
 
-use solder_client::rpc::conditions::{BOARD_UNRESPONSIVE, SENDING_STORE, STARTING};
+use solder_client::rpc::conditions::{ALARM_CORRUPT, BOARD_UNRESPONSIVE, SENDING_STORE, STARTING};
 
-use super::{BoardState, BoardStatus, ClusterStatus, Voters};
+use super::failover::describe_unsynced;
+use super::{BoardState, BoardStatus, ClusterStatus};
 
 /// A smaller cluster never has a voter to spare, so it is ready once all boards are back.
 const FAILOVER_BOARDS_MIN: usize = 3;
@@ -14,20 +16,30 @@ impl ClusterStatus {
         if let Some(obstacle) = self.boards.iter().find_map(board_obstacle) {
             return Some(obstacle);
         }
-        if let Some(condition) = self.conditions.iter().find(|it| it.blocks_writes()) {
+        let mut conditions = self.conditions.iter();
+        if let Some(condition) = conditions.find(|it| it.blocks_writes() || it.is(ALARM_CORRUPT)) {
             return Some(condition.details.clone());
         }
         if !self.cluster.has_leader {
             return Some("the cluster has no leader".to_owned());
         }
+        let check = self.cluster.voter_check.as_ref();
+        if let Some(obstacle) = check.and_then(|check| describe_unsynced(&self.boards, check)) {
+            return Some(obstacle);
+        }
 
-        let lacks_voter = self.boards.len() >= FAILOVER_BOARDS_MIN && !self.survives_any_stop();
-        lacks_voter.then(|| "the cluster has too few voters to lose one".to_owned())
-    }
+        let failover = self.failover();
+        let is_small = self.boards.len() < FAILOVER_BOARDS_MIN;
+        if failover.spare > 0 || (is_small && failover.fault.is_none()) {
+            return None;
+        }
 
-    /// Tells whether writes continue, whichever board stops.
-    pub fn survives_any_stop(&self) -> bool {
-        Voters::of(&self.boards).spare() > 0
+        let cause = if failover.current > failover.needed {
+            "some voters may not reach each other"
+        } else {
+            "the cluster has too few voters to lose one"
+        };
+        Some(failover.fault.unwrap_or_else(|| cause.to_owned()))
     }
 }
 

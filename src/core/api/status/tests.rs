@@ -1,5 +1,6 @@
 use serde_json::{Value, json};
-use solder_client::rpc::conditions::{BOARD_OFFLINE, DISK_FULL, NO_LEADER};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{self, BOARD_OFFLINE, DISK_FULL, NO_LEADER};
 
 use super::*;
 
@@ -60,6 +61,125 @@ fn only_current_voters_count_towards_the_tolerance() {
         ),
     ] {
         assert_eq!(summarized(boards).headline, expected);
+    }
+}
+
+/// Voters `a`, `b` and so on, of which `a` leads. `unsynced` and each of `broken_links` list their
+/// names. The last voter has `condition`.
+fn checked(
+    count: usize,
+    unsynced: &str,
+    broken_links: &[&str],
+    condition: Option<Condition>,
+) -> ClusterStatus {
+    let names = |names: &str| Vec::from_iter(names.chars());
+    let mut boards = Vec::new();
+    for name in ('a'..).take(count) {
+        let role = if name == 'a' { "leader" } else { "voter" };
+        boards.push(json!({ "id": name, "name": name, "role": role, "state": "good" }));
+    }
+    if let Some(condition) = condition {
+        let board = &mut boards[count - 1];
+        board["isStale"] = condition.makes_stale().into();
+        board["state"] = if condition.is(BOARD_OFFLINE) { "away" } else { "good" }.into();
+        board["conditions"] = json!([condition]);
+    }
+
+    let broken_links = Vec::from_iter(broken_links.iter().copied().map(names));
+    let check = json!({ "unsynced": names(unsynced), "brokenLinks": broken_links });
+    summarize(json!({ "boards": boards, "cluster": { "hasLeader": true, "voterCheck": check } }))
+}
+
+#[test]
+fn only_voters_that_sync_and_reach_each_other_count_towards_the_tolerance() {
+    let cases: [(usize, &str, &[&str], &str, bool); _] = [
+        (1, "", &[], "no other board has a copy of its data. Add one with `solder invite`", true),
+        (1, "a", &[], "no other board has a copy of its data. Add one with `solder invite`", false),
+        (2, "", &[], "writes stop if a or b fails. Add a third board", true),
+        (2, "b", &[], "writes stop if a or b fails. Add a third board", false),
+        (2, "", &["ab"], "writes stop if a or b fails. Add a third board", false),
+        (3, "", &[], "Healthy: 3 boards, tolerates 1 failure", true),
+        (3, "c", &[], "writes stop if a or b fails", false),
+        (3, "a", &[], "writes stop if b or c fails", false),
+        (3, "bc", &[], "failover is not confirmed", false),
+        (
+            3,
+            "",
+            &["bc"],
+            "Degraded: b cannot reach c. 3 boards, no failover: writes stop if a fails",
+            false,
+        ),
+        (3, "", &["ac"], "writes stop if b fails", false),
+        (4, "", &["cd"], "writes stop if a fails", false),
+        (5, "", &["de"], "tolerates 1 failure", true),
+        (5, "e", &[], "tolerates 1 failure", false),
+        (5, "e", &["cd"], "writes stop if a fails", false),
+        // Without the leader, each voter of the ring b-d-c-e can win.
+        (5, "", &["bc", "de"], "tolerates 1 failure", true),
+        // Only b reaches a quorum then, and its log may be the shortest.
+        (5, "", &["cd", "ce", "de"], "writes stop if a fails", false),
+        (9, "", &[], "tolerates 4 failures", true),
+    ];
+
+    for (count, unsynced, broken_links, ending, is_ready) in cases {
+        let status = checked(count, unsynced, broken_links, None);
+        let case = format!("{count}, {unsynced:?}, {broken_links:?}: {}", status.headline);
+
+        assert!(status.headline.ends_with(ending), "{case}");
+        assert_eq!(status.is_healthy, unsynced.is_empty() && broken_links.is_empty(), "{case}");
+        let received = ReceivedStatus::parse(&status.to_json()).unwrap();
+        assert_eq!(received.status.obstacle_to_stopping().is_none(), is_ready, "{case}");
+        assert_eq!(received.json["quorum"]["spare"], received.status.failover().spare, "{case}");
+    }
+}
+
+/// The codes with which three voters cannot lose one more.
+const PREVENT_FAILOVER: &str = "
+    no-quorum no-leader leader-unreachable forming cluster-replaced disk-full disk-hung map-full
+    storage-damaged data-conflict board-stalled board-offline board-unresponsive
+    storage-rolled-back catching-up";
+
+/// The codes that prevent failover unless a check has found all links between the voters intact.
+const DOUBT_LINKS: &str = "peers-disconnected duplicate-peer-url";
+
+/// The codes with which a quorum would remain, but stopping a board would still do harm.
+const DELAY_STOPPING: &str = "starting sending-store alarm-corrupt";
+
+/// The codes with which a voter still syncs and talks. `server-down` has no status.
+const HARMLESS: &str = "
+    server-down cluster-split alarm-nospace devices-not-running services-not-running
+    services-missing services-skipped catalog-too-large mqtt-not-running device-failed
+    limit-ignored limit-broken service-down singleton-down task-failed old-board-online
+    force-new-cluster-set disk-nearly-full quota-nearly-full quota-exceeded storage-repaired
+    card-failing disk-slow card-wear storage-unsafe writes-lost backup-failed backup-overdue
+    other-data-dir timeouts-too-short wifi-power-saving address-missing discovery-ignored
+    other-cluster-nearby not-replaced http-open https-no-certificate https-not-listening
+    no-profile output-abandoned capacity-exceeded clock-not-set automation-broken rule-suspect
+    limit-unknown output-blocked switch-alert switch-disarmed thermostat-overridden alert-failed
+    config-invalid config-suspect reload-failed under-voltage services-file-damaged
+    local-name-taken status-incomplete key-invalid other no-failover timeouts-below-profile
+    lazytime-off device-throttled rules-not-combined output-overridden outputs-kept
+    restart-needed service-drained local-names-limited key-ignored";
+
+#[test]
+fn every_condition_has_a_known_effect_on_stopping_a_board() {
+    for &(code, severity) in conditions::ALL {
+        let lists = [PREVENT_FAILOVER, DOUBT_LINKS, DELAY_STOPPING, HARMLESS];
+        let is_in = lists.map(|list| list.split_whitespace().any(|listed| listed == code));
+        assert_eq!(is_in.iter().filter(|is_in| **is_in).count(), 1, "add {code} to one list");
+        let [prevents_failover, doubts_links, delays_stopping, _] = is_in;
+
+        let condition = serde_json::from_value(json!({ "code": code, "severity": severity }));
+        let mut status = checked(3, "", &[], Some(condition.unwrap()));
+        assert_eq!(status.headline.contains("tolerates"), !prevents_failover, "{code}");
+        assert_eq!(
+            status.obstacle_to_stopping().is_some(),
+            prevents_failover || delays_stopping,
+            "{code}"
+        );
+
+        status.cluster.voter_check = None;
+        assert_eq!(status.failover().spare == 0, prevents_failover || doubts_links, "{code}");
     }
 }
 

@@ -21,6 +21,9 @@ pub(crate) enum ClientCommand {
     /// services, singletons and failed tasks. `isHealthy` and the exit status then cover only what
     /// you may read.
     ///
+    /// `quorum.spare` is the number of voters that may fail before writes stop. `quorum.critical`
+    /// names the voters without which writes are known to stop.
+    ///
     /// A board's `addresses` are the hosts at which the other boards reach it. `diskFreeBytes` and
     /// `diskSizeBytes` describe the file system of its data directory. An offline board has only
     /// its name, role, addresses and URLs, and its other fields are null. If no server is running,

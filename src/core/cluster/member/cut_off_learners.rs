@@ -83,7 +83,7 @@ impl Member {
             let reaches_voters = voters.iter().all(|id| *id == voter || links.contains(id));
             if reaches_voters
                 && let Some(learner) = links.into_iter().find(is_missing)
-                && responds_through(engine, voter, learner).await
+                && responds_through(engine, voter, learner, self.call_timeouts().board_call).await
             {
                 return Some(Hub { voter, learner });
             }
@@ -93,10 +93,14 @@ impl Member {
 }
 
 /// Has the voter forward a request, because a board that has lost power may still look connected.
-async fn responds_through(engine: &Engine, voter: NodeId, learner: NodeId) -> bool {
-    let timeout = engine.timing().calls().board_call;
+pub(super) async fn responds_through(
+    engine: &Engine,
+    voter: NodeId,
+    target: NodeId,
+    timeout: Duration,
+) -> bool {
     let request = PeerRequest::BoardCall {
-        target: learner,
+        target,
         timeout_ms: timeout.as_millis() as u32,
         body: json!({ "topic": TOPIC, "request": null }).to_string(),
     };

@@ -33,9 +33,11 @@ mod running;
 mod start;
 mod storage_checks;
 mod store_reports;
+mod voter_check;
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Instant;
 
 use solder_base::types::CallTimeouts;
 pub use solder_base::types::ClusterRow as ClusterSettings;
@@ -54,6 +56,7 @@ pub use self::local_reads::{changes_after, into_events};
 pub use self::maintenance::{MaintenanceHandle, SnapshotReader, Status};
 pub use self::own_lease::{LeaseOutcome, OwnLease};
 pub use self::running::RunningMember;
+pub use self::voter_check::{CheckMode, VoterCheck};
 use crate::access::Access;
 use crate::certificates::Certificates;
 use crate::engine::Engine;
@@ -87,6 +90,8 @@ struct Modules {
     access: Access,
     board_calls: BoardCallHandler,
     absences: Rc<Absences>,
+    /// When a check of the voters last made a write.
+    check_written_at: Cell<Option<Instant>>,
 }
 
 impl Member {

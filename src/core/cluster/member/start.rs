@@ -54,6 +54,7 @@ impl OpenedMember {
         member.serve_credentials();
         member.serve_links();
         member.serve_store_reports();
+        member.serve_voter_checks();
 
         (RunningMember(member.clone()), Box::pin(member.run()))
     }
@@ -72,6 +73,7 @@ impl Modules {
             access,
             board_calls: BoardCallHandler::default(),
             absences: Rc::default(),
+            check_written_at: Cell::default(),
         }
     }
 

@@ -19,14 +19,17 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A board keeps its last report after one request has timed out, so one status is not enough.
-const SAFE_POLLS: u32 = 2;
+const STATUS_PATH: &str = "/page/overview";
+
+/// Also tests the voters' disks, with a write that changes no key.
+const TESTED_STATUS_PATH: &str = "/page/overview?test-write";
 
 #[derive(Args)]
 pub(crate) struct StatusArgs {
     /// Wait until it is safe to stop the next board: all boards are online and up to date, and a
-    /// cluster of three or more has a voter to spare. The exit status is then 0, even if there are
-    /// other problems. It is 1 if TIME passes first [default: 10m].
+    /// cluster of three or more keeps a quorum whichever board stops. Solder tests the voters'
+    /// disks and the links between them. The exit status is then 0, even if there are other
+    /// problems. It is 1 if TIME passes first [default: 10m].
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m")]
     #[arg(value_parser = values::nonzero_duration)]
     wait: Option<Duration>,
@@ -136,17 +139,18 @@ pub fn status_totals(count: usize, noun: &str, states: &[(usize, &str)]) -> Opti
 pub(crate) async fn run(args: StatusArgs, session: &Session) -> CliResult {
     if let Some(timeout) = args.wait {
         let received = wait_until_safe(timeout, session).await?;
-        let survives = received.status.survives_any_stop();
+        let failover = received.status.failover();
         print(received, session)?;
-        if survives {
+        if failover.spare > 0 {
             errln!("It is safe to stop the next board.");
         } else {
-            errln!("All boards are up to date. Writes stop while the voter is down.");
+            let voter = if failover.voters == 1 { "the voter" } else { "either voter" };
+            errln!("All boards are up to date. Writes stop while {voter} is down.");
         }
         return Ok(());
     }
 
-    let received = match fetch(session).await {
+    let received = match fetch(session, STATUS_PATH).await {
         Ok(received) => received,
         Err(error) => {
             print_server_down(&error, session)?;
@@ -162,22 +166,32 @@ pub(crate) async fn run(args: StatusArgs, session: &Session) -> CliResult {
     Ok(())
 }
 
+/// Waits for two safe statuses in a row, because a board keeps its last report after one request
+/// has timed out. Only the second status makes a write, so that a long wait wears no SD card.
 async fn wait_until_safe(timeout: Duration, session: &Session) -> CliResult<ReceivedStatus> {
     let started = Instant::now();
-    let mut safe_polls = 0;
+    let mut looks_safe = false;
     let mut reported = String::new();
 
     loop {
-        let obstacle = match fetch(session).await {
+        let path = if looks_safe { TESTED_STATUS_PATH } else { STATUS_PATH };
+        let obstacle = match fetch(session, path).await {
             Ok(received) => match received.status.obstacle_to_stopping() {
-                None if safe_polls + 1 == SAFE_POLLS => return Ok(received),
+                None if looks_safe => return Ok(received),
                 obstacle => obstacle,
             },
-            Err(error) if may_be_restarting(&error) => Some("the server does not respond".into()),
+            Err(error) if may_be_restarting(&error) => {
+                let problem = if looks_safe {
+                    "a test write has not completed"
+                } else {
+                    "the server does not respond"
+                };
+                Some(problem.to_owned())
+            }
             Err(error) => return Err(error),
         };
 
-        safe_polls = if obstacle.is_some() { 0 } else { safe_polls + 1 };
+        looks_safe = obstacle.is_none();
         if let Some(obstacle) = obstacle {
             if started.elapsed() >= timeout {
                 let waited = format_elapsed(timeout);
@@ -220,10 +234,10 @@ fn print(received: ReceivedStatus, session: &Session) -> CliResult {
     session.printer().print(&StatusReport { json, status, totals, web_ui_hint })
 }
 
-async fn fetch(session: &Session) -> CliResult<ReceivedStatus> {
+async fn fetch(session: &Session, path: &str) -> CliResult<ReceivedStatus> {
     let timeout = session.client.options().command_timeout;
     // `request_text_with_failover` tries the next endpoint after an error such as a missing leader.
-    match session.client.request_text_with_failover("GET", "/page/overview", timeout).await {
+    match session.client.request_text_with_failover("GET", path, timeout).await {
         Ok(text) => ReceivedStatus::parse(&text).map_err(invalid),
         Err(error) if error.kind() == ErrorKind::HttpStatus(404) => Err(CliError::other(
             "this server is too old for this command. Use `solder endpoint health` and `solder \
