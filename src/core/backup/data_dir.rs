@@ -37,6 +37,12 @@ pub fn inspect<T>(dir: &Path, read: impl FnOnce(&Path) -> Option<T>) -> Option<T
     read(dir)
 }
 
+/// Runs `work` with the permissions of a data directory's owner.
+pub fn as_owner<T>(dir: &Path, work: impl FnOnce() -> CliResult<T>) -> CliResult<T> {
+    let _owner = act_as_owner(dir).map_err(|error| CliError::file(dir, &error))?;
+    work()
+}
+
 /// The board's certificates and keys, if they are intact.
 pub fn keys(dir: &Path) -> Option<TlsIdentity> {
     inspect(dir, |dir| TlsIdentity::open(&tls_dir(dir)).ok()?)

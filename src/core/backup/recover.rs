@@ -35,7 +35,7 @@ use crate::data_dir::{self, Replacement};
 use crate::server::Server;
 use crate::survey::SurveyReport;
 use crate::survey::members::{self, MemberResponses};
-use crate::survey::probe::{ClusterProbe, Prober};
+use crate::survey::probe::{ClusterProbe, ProbedBoard, Prober};
 use crate::{Parts, part, revision, tokens};
 
 /// Where an examination builds its salvage, relative to the data directory.
@@ -162,8 +162,11 @@ impl Examination {
             usize::from(own.is_voter) + others.iter().filter(|board| board.is_voter).count();
         let voters_online = usize::from(own.is_voter && !self.is_damaged)
             + online().filter(|(board, _)| board.is_voter).count();
-        let has_leader = own.has_leader || online().any(|(_, state)| state.has_leader);
-        if (has_leader && !self.is_damaged) || voters_online > voters / 2 {
+        // A learner's leader may be this board, whose data is in doubt.
+        let knows_leader = |board: &ProbedBoard| board.is_voter || !self.is_damaged;
+        let has_leader = own.has_leader
+            || online().any(|(board, state)| state.has_leader && knows_leader(board));
+        if has_leader || voters_online > voters / 2 {
             return Responders::Quorum(THIS_BOARD);
         }
 

@@ -131,16 +131,14 @@ impl Server {
         Setup::of(self.unit().is_some(), dir)
     }
 
-    /// The user and group of the server. A plain process without data will be this user's, unless
-    /// root creates its directory inside that of another user.
+    /// The user and group of the server. If root acts for a plain process, they are those of its
+    /// data directory, or of the nearest directory that exists.
     pub fn owner(&self, dir: &Path) -> CliResult<Owner> {
         if let Server::Service(unit) = self {
             return Ok(unit.require_owner(dir)?);
         }
 
-        let this_user = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() };
-        let nearest = dir.ancestors().find_map(|dir| Owner::of(dir).ok());
-        Ok(nearest.filter(|_| dir.exists() || geteuid().is_root()).unwrap_or(this_user))
+        data_dir::as_owner(dir, || Ok(Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() }))
     }
 
     /// A file that exists while the board has only some files of a backup. The server does not

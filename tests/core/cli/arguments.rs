@@ -232,18 +232,16 @@ fn serve_accepts_a_discovery_url_without_its_flag() {
 }
 
 #[test]
-fn join_without_an_invite_url_suggests_discovery() {
-    let cli = Cli::new().endpoint(free_address());
-    let advice = "\n  solder serve --discovery 'URL'\n";
+fn join_with_an_invalid_url_creates_no_data_directory() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let cli = Cli::new().endpoint(free_address()).current_dir(dir.path());
 
     // The URL is in angle brackets, as it may be when it is pasted from an email.
-    let discovery_url =
-        format!("<http://{}/0123456789abcdef0123456789abcdef#short>", free_address());
-    assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, ["join", &discovery_url]), advice);
+    let url = format!("<http://{}/0123456789abcdef0123456789abcdef#short>", free_address());
+    assert_contains(&cli.fails(["join", &url, "--data-dir", "data"]), "Copy the whole URL");
+    cli.fails("join --data-dir data");
 
-    let output = cli.run("join");
-    assert!(!output.is_success(), "{output:?}");
-    assert_contains(&output.stderr, advice);
+    assert!(!dir.path().join("data").exists());
 }
 
 /// A script passes an empty prefix if it uses `"$PREFIX"` without setting the variable.

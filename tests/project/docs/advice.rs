@@ -133,7 +133,15 @@ fn string_literals(code: &str) -> Vec<String> {
         } else {
             unescape(after)
         };
-        literals.push(literal);
+
+        // `remedy::Setup` makes a command from these arguments.
+        let call = before.trim_end_matches("format_args!(");
+        let is_command = call.ends_with(".command(") || call.ends_with(".command_line(");
+        literals.push(if is_command {
+            format!("`solder {literal} --data-dir DIR`")
+        } else {
+            literal
+        });
     }
     literals
 }

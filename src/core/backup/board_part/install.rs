@@ -92,13 +92,13 @@ impl<'a> Installation<'a> {
     /// Adds the board's name, services, limits and drains to a data directory.
     pub fn write_record(&self, dir: &Path) -> CliResult {
         let record = &self.plan.part.record;
-        Owner::of(dir)?.run(|| {
+        data_dir::as_owner(dir, || {
             record.merge_into(dir, self.plan.board.parts)?;
             if let Some(drains) = &self.plan.drains {
                 drains.save(dir)?;
             }
             Ok(record.set_stage(dir, Stage::Installed)?)
-        })?
+        })
     }
 
     /// Keeps the server from starting, unless only the data changes.
@@ -148,8 +148,9 @@ impl<'a> Installation<'a> {
         }
 
         // Without the stage, a repeated command only starts the units again.
-        let set_stage = || self.plan.part.record.set_stage(data_dir, Stage::Finished);
-        let _ = self.plan.board.owner.run(set_stage);
+        data_dir::inspect(data_dir, |dir| {
+            self.plan.part.record.set_stage(dir, Stage::Finished).ok()
+        });
         report
     }
 

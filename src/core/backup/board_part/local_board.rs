@@ -134,7 +134,7 @@ impl LocalBoard {
                 || part::saved_instances(self.parts, dir).is_ok_and(|ids| !ids.is_empty())
         };
         let is_set_up = !self.settings.is_default_name
-            || self.owner.run(has_keys_or_services).unwrap_or(true)
+            || data_dir::inspect(dir, |_| Some(has_keys_or_services())).unwrap_or(true)
             || self.has_own_tables(part);
         is_set_up.then_some(name)
     }

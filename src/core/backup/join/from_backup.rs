@@ -140,7 +140,7 @@ impl JoinAttempt<'_> {
         let owner = self.installation.plan.board.server.owner(dir)?;
         let write_record = |dir: &Path| {
             self.installation.write_record(dir)?;
-            owner.run(|| pending.map_or(Ok(()), |pending| pending.save(dir)))?
+            pending.map_or(Ok(()), |pending| pending.save(dir))
         };
 
         if self.action == Action::Join {

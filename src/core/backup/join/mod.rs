@@ -130,10 +130,9 @@ pub fn prepare(
     keeps_data: bool,
 ) -> CliResult<Option<Replacement>> {
     server.stop()?;
-    let owner = server.owner(dir)?;
     match pending {
-        Some(pending) if keeps_data => owner.run(|| pending.save(dir))?.map(|()| None),
-        _ => back_up_data(dir, owner, parts, pending).map(Some),
+        Some(pending) if keeps_data => pending.save(dir).map(|()| None),
+        _ => back_up_data(dir, server.owner(dir)?, parts, pending).map(Some),
     }
 }
 

@@ -8,6 +8,7 @@ use solder_cluster::board::{self, record::PENDING_JOIN};
 use solder_config::{Sections, Settings, Sources};
 use solder_process::{CliError, CliResult};
 
+use crate::data_dir;
 use crate::server::Server;
 
 #[derive(Serialize, Deserialize)]
@@ -47,8 +48,7 @@ impl PendingJoin {
         sources.set_flag("replace", self.replaces.as_deref().unwrap_or_default());
     }
 
-    /// Call this as the directory's owner.
     pub(super) fn save(&self, dir: &Path) -> CliResult {
-        PENDING_JOIN.file(dir).store(self).map_err(CliError::other)
+        data_dir::as_owner(dir, || PENDING_JOIN.file(dir).store(self).map_err(CliError::other))
     }
 }

@@ -92,7 +92,10 @@ impl View {
         let is_static = !is_newly_invited && !self.member_table.uses_board_keys();
         let join = JoinCommand::Fresh.advice(setup, is_static);
         if is_static {
-            format!("run {join}, and add the board with `solder member add`")
+            format!(
+                "run {join}. Add the board with `solder member add`, and start it with \
+                 --initial-cluster-state existing"
+            )
         } else {
             format!("run {join} with a URL from `solder invite`")
         }

@@ -193,25 +193,15 @@ fn the_printed_steps_replace_a_static_member() {
     let backup = set_up_and_save(lost);
     erase_card(lost);
 
-    for flags in ["--dry-run", ""] {
-        let error = lost.cli().fails(format!("join --from-backup {backup} {flags}"));
-        assert_contains(&error, "solder member add c");
-    }
-
     assert_eq!(lost.cli().error_code(["restore", &backup]), "rejected");
-    lost.cli().ok(["restore", "--new-cluster", &backup]);
-    lost.systemctl("stop");
-    fs::rename(lost.path("data"), lost.path("old")).unwrap();
-    fs::create_dir(lost.path("data")).unwrap();
-    for kept in ["services.toml", "past"] {
-        fs::rename(lost.path("old").join(kept), lost.path("data").join(kept)).unwrap();
-    }
+    assert_contains(&lost.cli().ok(["join", "--from-backup", &backup]), "solder member add");
 
     member.cli().retry("member remove c");
     member.cli().retry(format!("member add c --peer-urls {} --learner", peers[2].1));
     lost.write("conf.d/state.toml", "initial-cluster-state = 'existing'");
     lost.systemctl("restart");
     member.cli().retry("member promote c");
+    assert_contains(&lost.cli().fails(["join", "--from-backup", &backup]), "--fresh");
     wait_for_services(lost);
     wait_for_healthy_status(member);
 }

@@ -183,11 +183,12 @@ fn rejects_recovery_if_a_reachable_board_has_newer_data() {
     }
     wait_for_condition(&a, "no-quorum");
 
-    // `recover` needs a running server to look up the other boards, so it first starts b's stopped
-    // service. Two of five boards are still no quorum, so b cannot catch up. The command refuses
-    // because a has newer data, and says to recover there.
+    // The command refuses because a has newer data, and says to recover there.
     golden::assert_message("on b", &error_of(&b, "recover --yes"));
 
+    // Two of five boards are still no quorum, so b cannot catch up.
+    b.systemctl("restart");
+    wait_for_condition(&b, "no-quorum");
     let notes = recover(&a);
     // The notes have a line for each other board. The line for b says that b is running, has no
     // newer data, and must join again.

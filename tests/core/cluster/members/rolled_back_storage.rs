@@ -123,7 +123,8 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
             let error = cluster.cli(member).fails("put other 1 --command-timeout=1s");
             let all_online = "3 of 3 voters";
             let two_rolled_back = "2 of 3 voters";
-            let facts = [all_online, two_rolled_back, "(m1, m2)", "`sudo solder recover` on m0"];
+            let facts =
+                [all_online, two_rolled_back, "(m1, m2)", "(with the server stopped) on m0"];
             if facts.iter().all(|fact| error.contains(fact)) { Ok(error) } else { Err(error) }
         });
         assert_golden(&format!("put at m{member}"), &redact_numbers(&error));

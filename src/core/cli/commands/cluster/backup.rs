@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 use solder_backup::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
+use solder_backup::data_dir;
 use solder_backup::rotation::{Rotation, RotationOutcome};
 use solder_backup::save::{STDOUT, stream_full_backup, write_full_backup};
 use solder_backup::server::Server;
@@ -166,7 +167,7 @@ pub(super) fn collect(board: &LocalBoard) -> CliResult<BoardPart> {
         errln!("Warning: saving the last valid config files, because of this error: {error}");
     }
 
-    let record = board.owner.run(|| SavedRecord::read(dir, board.parts))??;
+    let record = data_dir::as_owner(dir, || SavedRecord::read(dir, board.parts))?;
     BoardPart::collect(board, record, parse_job)
 }
 
@@ -233,9 +234,7 @@ fn write_store(
 ) -> CliResult {
     let dir = &board.settings.data_dir;
     if !board::is_in_use(dir) {
-        board
-            .owner
-            .run(|| snapshot::stream_offline(dir, &mut output, name, SnapshotScope::Full))??;
+        snapshot::stream_offline(dir, &mut output, name, SnapshotScope::Full)?;
         errln!(
             "Warning: the server is stopped, so the backup has this board's local copy of the \
              store and may lack recent writes"

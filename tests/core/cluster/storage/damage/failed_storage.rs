@@ -296,7 +296,10 @@ fn a_learner_keeps_the_data_when_the_disk_of_the_only_voter_fails() {
     break_running_wal(cluster.server(0));
 
     assert_only_devices_work(cluster.server(0), "wal");
-    assert_contains(&advice(cluster.server(0)), "`sudo solder recover` on another board");
+    assert_contains(
+        &advice(cluster.server(0)),
+        "recover --data-dir DIR` (with the server stopped) on another board",
+    );
     let status = cluster.cli(0).run("status").stdout;
     assert_contains(&status, "the only voter cannot store changes");
     assert!(!status.contains("not a member") && !status.contains("no response"), "{status}");

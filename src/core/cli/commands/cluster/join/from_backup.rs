@@ -3,22 +3,22 @@
 use std::path::Path;
 
 use serde::Serialize;
-use solder_backup::board_part::{Installation, LocalBoard, PartPlan, PartReport};
+use solder_backup::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport};
 use solder_backup::file::Backup;
 use solder_backup::join::from_backup::{
     Action, JoinAttempt, choose_action, is_other_cluster, read_part,
 };
-use solder_backup::join::{check_unused, explain_failure, invitation};
+use solder_backup::join::invitation;
 use solder_backup::rollback::roll_back;
 use solder_backup::server::Server;
 use solder_backup::survey::running::RunningCluster;
 
-use super::{JoinArgs, JoinReport, confirm_fresh, read_url};
+use super::{JoinArgs, JoinReport, confirm_if_used, read_url};
 use crate::commands::cluster::board_flags::print_start_advice;
 use crate::commands::cluster::restore::board_report;
 use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::prompt;
-use crate::{CliResult, Format, Output, Printer, Program, Report, sections};
+use crate::{CliError, CliResult, Format, Output, Printer, Program, Report, sections};
 
 #[derive(Serialize)]
 struct BackupJoinReport {
@@ -62,6 +62,10 @@ pub(super) fn run(file: &Path, args: JoinArgs, server: Server, printer: Printer)
         || RunningCluster::find(&board.settings, &backup, ca.as_ref())?.check_name_is_free(&part);
 
     let is_static = args.is_static || part.has_static_members;
+    if is_static && args.url.is_some() {
+        let message = "the backup's board uses a static member list. Omit the invite URL";
+        return Err(CliError::usage(message));
+    }
     let has_no_url = is_static || (args.dry_run && args.url.is_none());
     let url = if has_no_url { None } else { Some(read_url(args.url)?) };
     let action = url
@@ -71,13 +75,8 @@ pub(super) fn run(file: &Path, args: JoinArgs, server: Server, printer: Printer)
     if action == Action::Join {
         check_offline()?;
     }
-    if is_static
-        && !args.fresh
-        && !args.dry_run
-        && let Err(conflict) = check_unused(&board.settings)
-    {
-        let setup = board.server.setup(&board.settings.data_dir);
-        confirm_fresh(conflict).map_err(|error| explain_failure(&error, false, setup))?;
+    if is_static && !args.fresh && !args.dry_run {
+        confirm_if_same_board(&part, &board)?;
     }
     if action == Action::Join
         && let Some((_, parsed)) = &url
@@ -127,6 +126,15 @@ pub(super) fn run(file: &Path, args: JoinArgs, server: Server, printer: Printer)
     Ok(())
 }
 
+/// Without an invite URL, nothing tells whether the backup's board is already a member again.
+fn confirm_if_same_board(part: &BoardPart, board: &LocalBoard) -> CliResult {
+    let dir = &board.settings.data_dir;
+    if !part.record.is_from(dir) && part.record.stage(dir).is_none() {
+        return Ok(());
+    }
+    confirm_if_used(&board.server, &board.settings)
+}
+
 fn warn_of_other_cluster(file: &Path, name: &str) {
     let file = file.display();
     errln!(
@@ -141,6 +149,9 @@ fn warn_of_other_cluster(file: &Path, name: &str) {
 fn print_plan(plan: &PartPlan<'_>, action: Action, dry_run: bool, printer: Printer) -> CliResult {
     let name = &plan.part.record.name;
     let message = match action {
+        Action::Join if plan.part.has_static_members => {
+            format!("This board would move its data to a backup, and wait to be added as {name}")
+        }
         Action::Join => format!(
             "This board would move its data to a backup, and join as {name}. A member with that \
              name would be removed once it has been offline for a minute"

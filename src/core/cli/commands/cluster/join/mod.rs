@@ -14,6 +14,7 @@ use solder_backup::rollback;
 use solder_backup::server::Server;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_cluster::remedy::Setup;
+use solder_config::Settings;
 
 use super::board_flags::{BoardFlags, print_start_advice};
 use crate::support::prompt;
@@ -151,12 +152,8 @@ fn join_at_next_start(server: &Server, args: JoinArgs, printer: Printer) -> CliR
             invitation::check(&parsed)?;
         }
     }
-    if !args.fresh
-        && !keeps_data
-        && let Err(conflict) = check_unused(&settings)
-    {
-        confirm_fresh(conflict)
-            .map_err(|error| explain_failure(&error, false, server.setup(dir)))?;
+    if !args.fresh && !keeps_data {
+        confirm_if_used(server, &settings)?;
     }
 
     let parts = Program::running().backup_parts;
@@ -260,6 +257,13 @@ fn print_result(
 
     // If only `--replace` has failed, the board is a member, so nothing is rolled back.
     joined.replace_error.map_or(Ok(()), Err)
+}
+
+/// Like `confirm_fresh`, for a server that is not started to find out whether its data conflicts.
+fn confirm_if_used(server: &Server, settings: &Settings) -> CliResult {
+    let setup = server.setup(&settings.data_dir);
+    let confirmed = check_unused(settings).or_else(confirm_fresh);
+    confirmed.map_err(|error| explain_failure(&error, false, setup))
 }
 
 /// Fails unless the user agrees to join without the board's data.
