@@ -26,13 +26,17 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use solder_base::types::{EntryId, Index, NodeId};
+use solder_base::types::{Entry, EntryId, Index, NodeId};
 
 use super::log::RaftLog;
 use super::lost_entries::LossDetector;
 use super::peer_disk::PeerDisk;
 use super::queue::pop_front_if;
 use crate::{Message, Options};
+
+/// A probe is repeated after each heartbeat response, so it must be small. On a slow link, many
+/// responses arrive while a large Append is still on its way.
+const PROBE_BYTES_MAX: u64 = 4 << 10;
 
 /// How a leader sends to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,9 +151,11 @@ impl Progress {
 
         let prev_index = self.next.prev();
         let prev = EntryId { index: prev_index, term: log.term_at(prev_index)? };
-        let has_window =
-            self.stage == ProgressState::Probe || self.has_window(options.window_bytes);
-        let entries = if has_window && !self.disk.is_paused() {
+        let entries = if self.disk.is_paused() {
+            Vec::new()
+        } else if self.stage == ProgressState::Probe {
+            self.probe_entries(log, limit, options)
+        } else if self.has_window(options.window_bytes) {
             log.slice_to(self.next, limit, options.append_bytes_max)
         } else {
             Vec::new()
@@ -168,6 +174,14 @@ impl Progress {
         self.flow.append_due = false;
         self.sent_commit = self.sent_commit.max(log.commit().min(last));
         Some(Message::Append { prev, entries, commit: log.commit() })
+    }
+
+    /// The entries of a probe. There are none if the first entry is too large.
+    fn probe_entries(&self, log: &RaftLog, limit: Index, options: &Options) -> Vec<Entry> {
+        let mut entries =
+            log.slice_to(self.next, limit, options.append_bytes_max.min(PROBE_BYTES_MAX));
+        entries.retain(|entry| entry.weight_bytes() <= PROBE_BYTES_MAX);
+        entries
     }
 
     /// Returns whether an Append should be sent now.
