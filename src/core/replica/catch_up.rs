@@ -51,8 +51,8 @@ use solder_mvcc::store::{CheckTicket, TransferBase, TransferSlice, TransferTail}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TransferSession(pub u64);
 
-/// The messages of a store transfer: `Offer`, then alternating `Want` and `Slice`, then `Done`. The
-/// sender resends its last message if it gets no response. The receiver ignores duplicates.
+/// The messages of a store transfer: `Offer`, then alternating `Want` and `Slice`, then `Done`. If
+/// the sender gets no response, it repeats an `Offer`, and follows a `Slice` with probes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TransferMessage {
     /// Sender: how far its store has applied entries and removed compacted records. It can bring
@@ -82,6 +82,20 @@ pub struct TransferChunk {
     /// The receiver fills this in from the sender's `HistoryReport`.
     #[serde(skip)]
     pub sender_lineage: Lineage,
+}
+
+impl TransferChunk {
+    /// A chunk without content. The receiver responds with the cursor that it waits for. Storing
+    /// a probe like any other chunk would change nothing.
+    pub fn probe(after: KeyRev) -> TransferChunk {
+        let applied = EntryId::default();
+        let slice = TransferSlice { after, records: Vec::new(), next: after, done: false, applied };
+        TransferChunk { slice, tail: None, sender_lineage: Lineage::default() }
+    }
+
+    pub fn is_probe(&self) -> bool {
+        self.slice.records.is_empty() && self.tail.is_none()
+    }
 }
 
 /// The result of a `TransferJob`.

@@ -10,8 +10,9 @@
 //!    '---------------' last chunk stored: send Done
 //! ```
 //!
-//! The receiver has no timers, because the sender repeats its messages. `Want` and `Decline` also
-//! name a committed entry, because a new leader may not know yet that it is committed.
+//! The receiver has no timers, because the sender repeats its offers and probes. `Want` and
+//! `Decline` also name a committed entry, because a new leader may not know yet that it is
+//! committed.
 
 use solder_base::types::{EntryId, KeyRev, NodeId};
 use solder_mvcc::store::TransferBase;
@@ -130,8 +131,8 @@ impl TransferReceiver {
     }
 
     /// Stores the chunk if it is the one that was requested, and if a last chunk would leave the
-    /// store ahead of this member. Otherwise repeats `Done` for a finished transfer, declines a
-    /// forgotten one, or ignores the chunk.
+    /// store ahead of this member. Otherwise repeats the response that the sender has missed,
+    /// declines a forgotten transfer, or ignores the chunk.
     fn on_chunk(
         &mut self,
         from: NodeId,
@@ -145,11 +146,15 @@ impl TransferReceiver {
         // A sender that was ahead of this member never finishes behind it.
         let is_ahead = chunk.tail.as_ref().is_none_or(|tail| node.would_advance_to(tail.at.index));
 
-        if is_requested && is_ahead {
+        if is_requested && is_ahead && !chunk.is_probe() {
             node.record_committed(chunk.slice.applied);
             chunk.sender_lineage = node.lineage_of(from);
             self.stage = ReceiveState::Working { session, sender: from };
             effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
+        } else if let ReceiveState::Waiting { session: current, after, .. } = self.stage
+            && current == session
+        {
+            effects.push(self.request_next(from, session, after));
         } else if self.stage == (ReceiveState::Verifying { session, sender: from }) {
             effects.push(self.send_effect(from, session, TransferMessage::Verifying));
         } else if self.finished == Some(session) {

@@ -6,8 +6,12 @@
 //!
 //! ```text
 //!   Opening --store ready--> Offered --Want--> Reading --chunk read--> Sent --Done--> closed
-//!                                                 ^---- Want, or no response ---'
+//!                                                 ^----------- Want ------------'
 //! ```
+//!
+//! A chunk can take many seconds on a slow link, so silence does not show that it is lost. The
+//! sender repeats a small [probe](TransferChunk::probe) instead, which travels behind the chunk. It
+//! sends the chunk again only if the receiver then asks for it again.
 //!
 //! The store is checked before the offer and before the last chunk, which may take many jobs.
 //! The store does its work as a `TransferJob`, and the result returns through `on_job_done`.
@@ -64,8 +68,12 @@ enum SendState {
     Offered { base: TransferBase },
     /// The store is reading what comes after the cursor.
     Reading(KeyRev),
-    /// The chunk after the cursor was sent, or the store had nothing to send yet.
+    /// The store is still behind the cursor, so it had nothing to send.
+    Behind(KeyRev),
+    /// The chunk after the cursor was sent.
     Sent(KeyRev),
+    /// A probe has followed that chunk.
+    Probed(KeyRev),
     /// The store is being checked before the last chunk, which follows the cursor.
     Rechecking(KeyRev),
 }
@@ -122,7 +130,7 @@ impl TransferSender {
         }
     }
 
-    /// Abandons the transfers that make no progress, and repeats messages that may have been lost.
+    /// Abandons the transfers that make no progress, and follows up on messages without a response.
     pub(super) fn tick(&mut self, node: &mut Node, effects: &mut Vec<Effect>) {
         self.check_valid_ticks = self.check_valid_ticks.saturating_sub(1);
 
@@ -140,8 +148,7 @@ impl TransferSender {
         }
     }
 
-    /// Repeats the last message when no answer has come. A chunk is read again rather than kept in
-    /// memory.
+    /// Repeats an offer, or probes for a chunk, when no response has come.
     fn resend(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
         let Some(transfer) = self.transfers.get_mut(&peer) else { return };
         let session = transfer.session;
@@ -155,7 +162,14 @@ impl TransferSender {
                 transfer.silent_ticks = 0;
                 effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
             }
-            SendState::Sent(after) => self.start_read(peer, after, effects),
+            SendState::Behind(after) => self.start_read(peer, after, effects),
+            SendState::Sent(after) | SendState::Probed(after) => {
+                transfer.stage = SendState::Probed(after);
+                transfer.silent_ticks = 0;
+
+                let probe = TransferMessage::Slice(Box::new(TransferChunk::probe(after)));
+                effects.push(self.send_effect(peer, session, probe));
+            }
         }
     }
 
@@ -174,6 +188,9 @@ impl TransferSender {
                 node.learn_committed(committed);
                 if !transfer.has_reached(after) {
                     transfer.stuck_ticks = 0;
+                    self.start_read(from, after, effects);
+                } else if transfer.stage == SendState::Probed(after) {
+                    // The chunk was lost. It is read again rather than kept in memory.
                     self.start_read(from, after, effects);
                 }
             }
@@ -246,7 +263,11 @@ impl TransferSender {
                 self.start_read(peer, after, effects);
             }
             // A late `Want` has interrupted the check.
-            SendState::Offered { .. } | SendState::Reading(_) | SendState::Sent(_) => return,
+            SendState::Offered { .. }
+            | SendState::Reading(_)
+            | SendState::Behind(_)
+            | SendState::Sent(_)
+            | SendState::Probed(_) => return,
         }
         self.check_valid_ticks = self.check_valid_ticks.max(CHECK_REUSE_FACTOR * check_ticks);
     }
@@ -274,10 +295,13 @@ impl TransferSender {
     ) {
         let Some(transfer) = self.current(peer, session) else { return };
         let SendState::Reading(cursor) = transfer.stage else { return };
-        transfer.stage = SendState::Sent(cursor);
         transfer.silent_ticks = 0;
+        let Some(chunk) = chunk else {
+            transfer.stage = SendState::Behind(cursor);
+            return;
+        };
 
-        let Some(chunk) = chunk else { return };
+        transfer.stage = SendState::Sent(cursor);
         if let Some(tail) = &chunk.tail {
             // After the last chunk, the peer continues from the log, so keep the later entries.
             node.pin_log_for(peer, tail.at.index);
@@ -318,7 +342,9 @@ impl OutgoingTransfer {
     fn has_reached(&self, after: KeyRev) -> bool {
         match self.stage {
             SendState::Reading(cursor)
+            | SendState::Behind(cursor)
             | SendState::Sent(cursor)
+            | SendState::Probed(cursor)
             | SendState::Rechecking(cursor) => cursor >= after,
             SendState::Opening | SendState::Checking | SendState::Offered { .. } => false,
         }

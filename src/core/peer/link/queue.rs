@@ -10,7 +10,8 @@
 //! - A message replaces a queued message that it supersedes (`supersedes`). A peer that was
 //!   unreachable for a while gets the newest heartbeat, not two hundred.
 //! - Control messages overtake data. They never depend on earlier data: a heartbeat refers only to
-//!   acknowledged entries, and Raft tolerates reordering.
+//!   acknowledged entries, and Raft tolerates reordering. An empty Append stays behind queued data,
+//!   because the peer would otherwise reject it, and the leader would send that data again.
 //! - If there are too many control messages, the oldest is dropped. Its sender has repeated it
 //!   since.
 //! - If there is too much data, the newest message is dropped. The data is a contiguous run of
@@ -28,7 +29,7 @@ use std::collections::VecDeque;
 use std::mem::{self, discriminant};
 
 use solder_raft::{Envelope, Message, RelayMessage};
-use solder_replica::PeerMessage;
+use solder_replica::{PeerMessage, TransferMessage};
 
 use crate::protocol::wire_bytes;
 
@@ -64,7 +65,8 @@ impl SendQueue {
     }
 
     pub(crate) fn push(&mut self, message: PeerMessage) {
-        if is_control(&message) {
+        let follows_data = is_append(&message) && !self.data.is_empty();
+        if is_control(&message) && !follows_data {
             self.push_control(message);
         } else {
             self.push_data(message);
@@ -176,6 +178,10 @@ fn is_control(message: &PeerMessage) -> bool {
     }
 }
 
+fn is_append(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Raft(Envelope { message: Message::Append { .. }, .. }))
+}
+
 fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
     let (PeerMessage::Raft(new), PeerMessage::Raft(old)) = (new, old) else { return false };
     new.message.is_same_kind(&old.message)
@@ -185,13 +191,22 @@ fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
 fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     match (new, old) {
         (PeerMessage::Raft(new), PeerMessage::Raft(old)) => supersedes_raft(new, old),
-        // A transfer has only one chunk in flight, so a newer message of the same kind is for that
-        // chunk or a later one.
         (
             PeerMessage::Transfer { session: new_session, message: new, .. },
             PeerMessage::Transfer { session: old_session, message: old, .. },
-        ) => new_session == old_session && discriminant(new) == discriminant(old),
+        ) => new_session == old_session && supersedes_transfer(new, old),
         _ => false,
+    }
+}
+
+/// A transfer has only one chunk in flight, so a newer message of the same kind is for that chunk
+/// or a later one. But a probe must stay behind its chunk.
+fn supersedes_transfer(new: &TransferMessage, old: &TransferMessage) -> bool {
+    match (new, old) {
+        (TransferMessage::Slice(new), TransferMessage::Slice(old)) => {
+            !new.is_probe() || old.is_probe()
+        }
+        _ => discriminant(new) == discriminant(old),
     }
 }
 
@@ -233,9 +248,10 @@ fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
 #[cfg(test)]
 mod tests {
     use solder_base::types::{
-        Bytes, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term,
+        Bytes, Entry, EntryId, Index, KeyRev, LeaseId, NodeId, Payload, ProposalId, Revision, Term,
     };
-    use solder_replica::{TransferMessage, TransferSession};
+    use solder_mvcc::store::RevRecord;
+    use solder_replica::{TransferChunk, TransferSession};
 
     use super::*;
 
@@ -351,8 +367,31 @@ mod tests {
         let mut queue =
             filled([append(0, 2, 10), append(0, 3, 10), append(0, 1, 10), append(0, 0, 0)]);
 
-        assert_eq!(drain(&mut queue), ["append 0+0", "append 0+3", "append 0+1"]);
+        assert_eq!(drain(&mut queue), ["append 0+3", "append 0+1", "append 0+0"]);
         assert_eq!(queue.data_bytes, 0);
+    }
+
+    #[test]
+    fn a_probe_does_not_replace_its_chunk() {
+        let probe = TransferChunk::probe(KeyRev::default());
+        let mut chunk = probe.clone();
+        chunk.slice.records.push(RevRecord {
+            rev: KeyRev::new(2, 0),
+            key: Bytes::from(vec![1]),
+            value: Bytes::new(),
+            create: Revision(2),
+            version: 1,
+            lease: LeaseId::NONE,
+            tombstone: false,
+        });
+
+        let (from, to, session) = (NodeId(1), NodeId(2), TransferSession(1));
+        let mut queue = filled([chunk, probe.clone(), probe].map(|chunk| {
+            let message = TransferMessage::Slice(Box::new(chunk));
+            PeerMessage::Transfer { from, to, session, message }
+        }));
+
+        assert_eq!(drain(&mut queue), ["transfer 1", "transfer 1"]);
     }
 
     #[test]

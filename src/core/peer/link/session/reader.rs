@@ -11,7 +11,7 @@ use solder_replica::PeerMessage;
 use super::{InputError, PeerSession, SessionEnd, classify_error};
 use crate::link::PeerEvent;
 use crate::link::read_buffer::ReadBuffer;
-use crate::protocol::{CloseReason, Frame};
+use crate::protocol::{CloseReason, Frame, READ_BYTES};
 use crate::tls::PeerStream;
 
 /// How much input is discarded at a time. Every session reserves this space, so it is small.
@@ -57,6 +57,10 @@ impl PeerSession<'_> {
                 Ok(bytes) => {
                     buffer.mark_filled(bytes);
                     self.peer.record_response();
+                    // On a slow link, one large message can take longer than the idle timeout.
+                    if buffer.unread().len() > READ_BYTES {
+                        self.connection.had_traffic.set(true);
+                    }
                     self.peer.counters.borrow_mut().bytes_received += bytes as u64;
                 }
                 Err(error) => return classify_error(error),

@@ -11,7 +11,7 @@ use futures_lite::future;
 use futures_lite::io::{AsyncWriteExt, WriteHalf};
 
 use super::{PeerSession, SessionEnd, classify_error};
-use crate::protocol::{Frame, Purpose, WRITE_BYTES};
+use crate::protocol::{Frame, Purpose, SEND_BUFFER_BYTES, WRITE_BYTES};
 use crate::tls::PeerStream;
 use crate::tls::stream::send;
 
@@ -27,8 +27,14 @@ impl PeerSession<'_> {
                 continue;
             }
 
-            if let Err(error) = send(&mut writer, &out).await {
-                return classify_error(error);
+            // On a slow link, one large message can take longer than the idle timeout.
+            for piece in out.chunks(SEND_BUFFER_BYTES) {
+                if let Err(error) = send(&mut writer, piece).await {
+                    return classify_error(error);
+                }
+                if messages > 0 {
+                    self.connection.had_traffic.set(true);
+                }
             }
             self.record_write(out.len(), messages);
             out.clear();
@@ -113,10 +119,6 @@ impl PeerSession<'_> {
         counters.bytes_sent += bytes as u64;
         counters.writes += 1;
         counters.messages_sent += messages;
-
-        if messages > 0 {
-            self.connection.had_traffic.set(true);
-        }
     }
 
     /// Shuts down the write half and waits. The session ends when the reader sees the other side

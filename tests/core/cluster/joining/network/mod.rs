@@ -11,4 +11,5 @@ mod mdns_members;
 mod mdns_services;
 mod service_health;
 mod silent_dns;
+mod slow_catch_up;
 mod stale_urls;
