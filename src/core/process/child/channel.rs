@@ -4,7 +4,7 @@
 //!   solder                              supervisor
 //!     Renew, Terminate, Abort  ------>                 at any time
 //!                              <------  Exited
-//!     StopDescendants          ------>                 unless the command has exited by itself
+//!     StopDescendants          ------>                 unless they may keep running
 //!                              <------  AllExited
 //!     Release                  ------>
 //! ```
@@ -42,7 +42,7 @@ pub(super) enum Event {
     /// The command has exited.
     Exited { wait_status: i32, was_aborted: bool },
     /// Its descendants have exited too.
-    AllExited,
+    AllExited { was_aborted: bool },
 }
 
 /// When all processes get SIGTERM and SIGKILL, unless the lease is renewed.

@@ -12,8 +12,13 @@
 //! The command needs no separate process group, so the terminal and the user's shell treat it as
 //! part of solder's job.
 //!
-//! If the command exits by itself, its descendants keep running, because it may have started a
-//! daemon. In every other case, `Child::wait` returns only when all of them have exited.
+//! `Child::wait` returns only when the descendants have exited too, unless they may keep running:
+//!
+//! | the command | with a lock or a job | without |
+//! |---|---|---|
+//! | succeeds | they may finish, and the lease is still renewed | they keep running, as daemons |
+//! | fails | they are stopped, so that a leftover cannot block a failover | they keep running |
+//! | is stopped or killed | they are stopped | they are stopped |
 
 mod channel;
 mod fork;
@@ -29,7 +34,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use async_io::Async;
+use async_io::{Async, Timer};
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
 use futures_lite::future::{or, poll_once};
@@ -46,6 +51,9 @@ use crate::{CliError, ErrorCode, go};
 
 /// The longest time that is reserved for SIGKILL to take effect before a lease expires.
 const KILL_MARGIN_MAX: Duration = Duration::from_secs(1);
+
+/// After this wait for descendants, the user is told why solder does not exit.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// A running command. Dropping it stops the command and its descendants.
 pub struct Child<'a> {
@@ -105,10 +113,7 @@ impl<'a> Child<'a> {
         signals: Option<&Signals>,
         abort: impl Future<Output = ()>,
     ) -> ChildExit {
-        let requests = or(
-            self.forward_abort(abort),
-            or(self.forward_signals(signals), self.forward_renewals()),
-        );
+        let requests = or(self.forward_abort(abort), self.forward_renewals());
         let Ok(status) = or(requests, self.wait_for_processes(signals)).await else {
             self.exit_with_supervisor()
         };
@@ -125,26 +130,64 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// Waits for the command, and then stops its descendants unless it has exited by itself.
+    /// Waits for the command, and then treats its descendants as the table above says.
     async fn wait_for_processes(&self, signals: Option<&Signals>) -> io::Result<ExitStatus> {
-        let Event::Exited { wait_status, was_aborted } = self.receive().await? else {
+        let event = or(self.forward_signals(signals), self.receive()).await?;
+        let Event::Exited { wait_status, was_aborted } = event else {
             return Err(io::ErrorKind::InvalidData.into());
         };
         let status = ExitStatus::from_raw(wait_status);
-        self.was_aborted.set(self.was_aborted.get() || was_aborted);
+        self.was_aborted.update(|earlier| earlier || was_aborted);
 
         // A signal for the whole process group may have ended the command first.
         poll_once(self.forward_signals::<()>(signals)).await;
-        let signal = self.last_signal.get();
+        let was_stopped =
+            self.last_signal.get().is_some() || self.was_aborted.get() || status.signal().is_some();
 
-        if signal.is_some() || self.was_aborted.get() || status.signal().is_some() {
-            self.send(Request::StopDescendants { after_ctrl_c: signal == Some(Signal::Int) });
-            self.receive().await?;
-            if let Some(terminal) = &self.terminal {
-                terminal.restore();
-            }
+        let must_stop = match self.turn {
+            _ if was_stopped => true,
+            None => false,
+            Some(_) if status.success() => !self.let_descendants_finish(signals).await?,
+            Some(_) => true,
+        };
+        if must_stop {
+            self.stop_descendants(signals).await?;
         }
         Ok(status)
+    }
+
+    /// Returns false if a stop signal arrives before all descendants have exited.
+    async fn let_descendants_finish(&self, signals: Option<&Signals>) -> io::Result<bool> {
+        let interrupted = async {
+            self.next_signal(signals).await;
+            Ok(false)
+        };
+        let finished = async { self.wait_for_descendants().await.map(|()| true) };
+        let notice = async {
+            Timer::after(NOTICE_DELAY).await;
+            errln!("Warning: the command has exited. Waiting for its background processes");
+            pending().await
+        };
+        or(interrupted, or(finished, notice)).await
+    }
+
+    async fn stop_descendants(&self, signals: Option<&Signals>) -> io::Result<()> {
+        let after_ctrl_c = self.last_signal.get() == Some(Signal::Int);
+        self.send(Request::StopDescendants { after_ctrl_c });
+        or(self.forward_signals(signals), self.wait_for_descendants()).await?;
+
+        if let Some(terminal) = &self.terminal {
+            terminal.restore();
+        }
+        Ok(())
+    }
+
+    async fn wait_for_descendants(&self) -> io::Result<()> {
+        let Event::AllExited { was_aborted } = self.receive().await? else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        self.was_aborted.update(|earlier| earlier || was_aborted);
+        Ok(())
     }
 
     async fn forward_abort<T>(&self, abort: impl Future<Output = ()>) -> T {
@@ -155,15 +198,19 @@ impl<'a> Child<'a> {
     }
 
     async fn forward_signals<T>(&self, signals: Option<&Signals>) -> T {
-        let Some(mut signals) = signals else { return pending().await };
-        while let Some(Ok(signal)) = signals.next().await {
-            self.last_signal.set(Some(signal));
+        loop {
             // SIGINT is not forwarded, because the terminal already sends it to the command.
-            if signal != Signal::Int {
+            if self.next_signal(signals).await != Signal::Int {
                 self.send(Request::Terminate);
             }
         }
-        pending().await
+    }
+
+    async fn next_signal(&self, signals: Option<&Signals>) -> Signal {
+        let Some(mut signals) = signals else { return pending().await };
+        let Some(Ok(signal)) = signals.next().await else { return pending().await };
+        self.last_signal.set(Some(signal));
+        signal
     }
 
     async fn forward_renewals<T>(&self) -> T {

@@ -34,7 +34,7 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(2);
 enum Phase {
     /// The command runs with this PID.
     Running(Pid),
-    /// The command has exited, and solder decides what happens next.
+    /// The command has exited. Its descendants run until they exit, or solder decides otherwise.
     Exited,
     /// The command's descendants must exit too.
     Stopping {
@@ -107,11 +107,16 @@ impl Supervisor {
     /// Waits for a request, a signal or the next deadline.
     fn wait(&self, signals: &SignalFd) {
         let now = Instant::now();
+        let must_scan = match self.phase {
+            Phase::Exited => !self.tree.adopts_orphans(),
+            Phase::Stopping { .. } => true,
+            Phase::Running(_) | Phase::AllExited => false,
+        };
         let deadlines = [
             self.lease.map(|lease| lease.terminate_at.get()),
             self.delayed.as_ref().map(|(due, _)| *due),
             self.kill_at,
-            matches!(self.phase, Phase::Stopping { .. }).then_some(now + SCAN_INTERVAL),
+            must_scan.then_some(now + SCAN_INTERVAL),
         ];
         let next = deadlines.into_iter().flatten().min();
         let timeout =
@@ -238,14 +243,30 @@ impl Supervisor {
         if self.phase == Phase::Exited && self.is_aborted {
             self.stop_descendants(false);
         }
-        let Phase::Stopping { after_ctrl_c } = self.phase else { return };
 
+        match self.phase {
+            Phase::Exited if !has_children => {
+                let has_orphans = !self.tree.adopts_orphans() && !self.tree.scan().is_empty();
+                if !has_orphans {
+                    self.finish();
+                }
+            }
+            Phase::Stopping { after_ctrl_c } => self.continue_stop(has_children, after_ctrl_c),
+            Phase::Running(_) | Phase::Exited | Phase::AllExited => {}
+        }
+    }
+
+    fn finish(&mut self) {
+        self.phase = Phase::AllExited;
+        self.kill_at = None;
+        self.send(Event::AllExited { was_aborted: self.is_aborted });
+    }
+
+    fn continue_stop(&mut self, has_children: bool, after_ctrl_c: bool) {
         let processes = self.tree.scan();
         let has_missed_children = has_children && tree::can_scan();
         if processes.is_empty() && !has_missed_children {
-            self.phase = Phase::AllExited;
-            self.kill_at = None;
-            self.send(Event::AllExited);
+            self.finish();
         } else if !after_ctrl_c {
             // After Ctrl-C, the orphans have had a signal from the terminal already.
             self.terminate_descendants(&processes, |process| {

@@ -79,6 +79,12 @@ impl ProcessTree {
         ProcessTree { since_ticks: ticks.unwrap_or(0), ..self }
     }
 
+    /// Returns whether orphans become children of this process. If so, the last descendant to exit
+    /// is a child, and causes SIGCHLD.
+    pub(super) fn adopts_orphans(&self) -> bool {
+        self.marker.is_none()
+    }
+
     /// Lists the running descendants, oldest first. A shell therefore gets a signal before it can
     /// see its child exit and start the next.
     pub(super) fn scan(&mut self) -> Vec<Process> {

@@ -1,6 +1,7 @@
 //! What happens to the descendants of a command that `lock`, `queue take`, `service run` or `watch`
 //! runs. The descendants inherit a file lock on `busy`, which is free when all of them have exited.
 
+use std::fs;
 use std::os::unix::process::CommandExt as _;
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -142,12 +143,67 @@ fn a_script_that_waits_for_a_child_gets_to_run_its_trap() {
     assert_eq!(start(&cli, "lock door", script).terminate().code, Some(3));
 }
 
+/// Starts a command that succeeds immediately. Its daemon runs until the file `finish` exists.
+fn start_with_daemon(cli: &Cli, command: &str) -> Process {
+    let daemon = "while [ -e busy ] && [ ! -e finish ]; do sleep 0.05; done";
+    let script = format!("exec 9>busy; flock 9; (setsid sh -c '{daemon}' &); echo ready >&2");
+
+    let holder = start(cli, command, &script);
+    wait_for_stderr(&holder, "Waiting for its background processes");
+    holder
+}
+
 #[test]
-fn a_command_that_exits_by_itself_can_leave_a_daemon() {
+#[ignore = "slow"]
+fn a_lock_or_job_is_held_until_background_processes_finish() {
+    for (command, prefix) in [("lock door", "door/"), ("queue take q", "queues/q/")] {
+        let (server, cli) = start_server();
+        let keys = || cli.ok(format!("get --prefix --keys-only {prefix}"));
+
+        let holder = start_with_daemon(&cli, command);
+        assert!(is_busy(&cli));
+        assert_contains(&keys(), prefix);
+
+        fs::write(server.dir().join("finish"), "").unwrap();
+        assert!(holder.wait().is_success());
+        assert!(!is_busy(&cli));
+        assert_eq!(keys(), "");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_signal_or_a_lost_lock_ends_the_wait_for_background_processes() {
+    let (_server, cli) = start_server();
+
+    for signal in [Signal::TERM, Signal::INT, Signal::KILL] {
+        let holder = start_with_daemon(&cli, "lock door --ttl 4s");
+        holder.signal(signal);
+        cli.ok(NEXT_HOLDER);
+    }
+
+    let holder = start_with_daemon(&cli, "lock door");
+    cli.ok("del --prefix door/");
+    assert_eq!(holder.wait().code, Some(1));
+    assert!(!is_busy(&cli));
+}
+
+#[test]
+fn a_failed_command_leaves_no_process_for_the_next_holder() {
+    let (_server, cli) = start_server();
+    let script =
+        "exec 9>busy; flock 9; (setsid sleep 100 >/dev/null 2>&1 &); echo ready >&2; exit 3";
+
+    assert_eq!(start(&cli, "lock door", script).wait().code, Some(3));
+    cli.ok(NEXT_HOLDER);
+}
+
+#[test]
+fn a_command_without_a_lock_can_leave_a_daemon() {
     let (_server, cli) = start_server();
     let script = "exec 9>busy; flock 9; sleep 100 >/dev/null 2>&1 & echo $!; echo ready >&2";
 
-    for command in ["lock door", "queue take q", "service run web", "watch --rev 1 --once k"] {
+    for command in ["service run web", "watch --rev 1 --once k"] {
         let output = start(&cli, command, script).wait();
         assert!(output.is_success() && is_busy(&cli), "{output:?}");
 
