@@ -123,6 +123,13 @@ test_archive() {
     check 'an upgrade reports a directory that root does not own' 1 "$(grep -c 'chown root:root /usr/share/solder ' "$work/warnings")"
 
     # shellcheck disable=SC2016 # the stand-in for the old binary expands these
+    printf '#!/bin/sh\ncase $1 in --version) echo solder 0.4.0 ;; backup) echo disk error && exit 1 ;; esac\n' >"$root/usr/bin/solder"
+    check 'a failed backup is reported' 'disk error' "$(inside /home/alice/install 2>&1 | grep -x 'disk error')"
+    check 'a failed backup stops the upgrade' 'solder 0.4.0' "$(inside solder --version)"
+    inside env SKIP_SOLDER_BACKUP=1 /home/alice/install
+    check 'the backup can be skipped' "$("$binary" --version)" "$(inside solder --version)"
+
+    # shellcheck disable=SC2016 # the stand-in for the old binary expands these
     printf '#!/bin/sh\ncase $1 in --version) echo solder 0.4.0 ;; backup) echo old >"$3" ;; esac\n' >"$root/usr/bin/solder"
     inside /home/alice/install
     check 'an upgrade first saves a backup with the installed version' old "$(cat "$root"/var/backups/solder/before-upgrade-0.4.0-*)"

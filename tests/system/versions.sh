@@ -238,9 +238,12 @@ test_single() {
     check_board $kitchen
     check_limit_and_singleton $kitchen
 
-    say '== without space for a backup, the upgrade warns and continues'
+    say '== without space for a backup, the upgrade stops unless it is told to continue'
     run $kitchen 'mount -t tmpfs -o size=1m none /var/backups/solder'
-    expect 'cannot save a backup' $kitchen sh -c "$install_new"
+    expect 'cannot save a backup' $kitchen sh -c "! $install_new"
+    expect 'solder 0.4.0' $kitchen solder --version
+    check_board $kitchen
+    expect 'without a backup' $kitchen sh -c "SKIP_SOLDER_BACKUP=1 $install_new"
     check_board $kitchen
 }
 
