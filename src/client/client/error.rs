@@ -71,13 +71,21 @@ impl From<ClientError> for Error {
 
 /// `ClientError` keeps etcd's wording, which does not name the likely cause of an outage.
 fn explain(error: &ClientError) -> String {
+    // The error does not show whether the request was a write.
+    const WARNING: &str = "If the request was a write, it may still take effect";
+
     let problem = match error {
-        ClientError::DeadlineExceeded => {
-            "the cluster did not respond in time, and a write may still take effect. The board may \
-             have stalled, or too many boards may be offline"
+        ClientError::DeadlineExceeded => format!(
+            "the cluster did not respond in time. {WARNING}. The board may have stalled, or too \
+             many boards may be offline"
+        ),
+        ClientError::Refused { .. }
+            if ErrorClass::of(error) == ErrorClass::Unconfirmed && error.is_temporary() =>
+        {
+            format!("{error}. {WARNING}")
         }
         _ if error.kind() == ErrorKind::NoLeader => {
-            "the cluster has no leader. Too many boards may be offline"
+            "the cluster has no leader. Too many boards may be offline".to_owned()
         }
         _ => return error.to_string(),
     };

@@ -415,10 +415,11 @@ impl Api {
     }
 
     /// Adds an explanation to an error if the cause is known: this member has no leader, the
-    /// cluster is not founded yet, voters are missing, or a disk is full.
+    /// cluster is not founded yet, voters are missing, or a disk is full. Also says if a write may
+    /// still take effect.
     pub fn explain(&self, error: ApiError) -> ApiError {
         let explanation = error.explanation.clone().or_else(|| self.find_cause(&error));
-        error.with_explanation(explanation)
+        error.with_explanation(explanation).explain_outcome()
     }
 
     /// Looks for the cause of `error` in this member's health.

@@ -269,7 +269,7 @@ fn parse_and_run() -> CliResult {
         AnyCommand::Core(command) => run(*command, dialect, context),
         AnyCommand::Extension(action) => action(context),
     };
-    if !as_etcdctl && only_reads(&path) { result.map_err(CliError::of_read) } else { result }
+    result.map_err(if only_reads(&path) { CliError::of_read } else { CliError::of_write })
 }
 
 /// Whether the command's output is part of a server's log, which `SOLDER_WRITE_OUT` does not affect.

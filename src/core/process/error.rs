@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use serde_json::json;
 use solder_base::logging::{hide_secrets, with_member_names};
-use solder_base::types::{AuthError, Error, append_reason};
+use solder_base::types::{AuthError, Error, UNKNOWN_OUTCOME, append_reason};
 use solder_client::client::{ClientError, ErrorKind};
 
 use super::store::DEADLINE_EXCEEDED;
@@ -64,6 +64,8 @@ pub struct CliError {
     /// A request was sent, and the state of the cluster may explain why it failed. `Client::why`
     /// can diagnose that.
     pub needs_diagnosis: bool,
+    /// The diagnosis has found no quorum. Scripts get that code, whatever else is known.
+    lacks_quorum: bool,
 }
 
 pub type CliResult<T = ()> = Result<T, CliError>;
@@ -77,6 +79,7 @@ impl CliError {
             message: message.to_string(),
             cause: None,
             needs_diagnosis: false,
+            lacks_quorum: false,
         }
     }
 
@@ -144,13 +147,35 @@ impl CliError {
 
     /// Corrects the code for a command that writes nothing, and so has no unknown outcome.
     pub fn of_read(self) -> CliError {
-        match (self.code(), self.cause()) {
+        match (self.own_code(), self.cause()) {
             (ErrorCode::OutcomeUnknown, Some(ClientError::Broken { .. })) => {
                 self.with_code(ErrorCode::ConnectionLost)
             }
             (ErrorCode::OutcomeUnknown, _) => self.with_code(ErrorCode::Timeout),
             _ => self,
         }
+    }
+
+    /// Adds a warning if a write has timed out, because etcd's messages have none. The messages
+    /// for a broken connection and for a device command have their own.
+    pub fn of_write(self) -> CliError {
+        let is_timeout = match self.cause() {
+            Some(error @ ClientError::Refused { .. }) => error.kind() != ErrorKind::Other,
+            cause => cause == Some(&ClientError::DeadlineExceeded),
+        };
+        if is_timeout { self.warn_if_outcome_unknown() } else { self }
+    }
+
+    pub fn warn_if_outcome_unknown(self) -> CliError {
+        // The message may quote the server's warning.
+        if self.own_code() != ErrorCode::OutcomeUnknown || self.message.contains(UNKNOWN_OUTCOME) {
+            return self;
+        }
+        self.map_message(|message| format!("{message}. {UNKNOWN_OUTCOME}"))
+    }
+
+    pub fn without_quorum(self) -> CliError {
+        CliError { lacks_quorum: true, ..self }
     }
 
     /// Leaves the error out of text output, which already shows the problem.
@@ -185,6 +210,10 @@ impl CliError {
     }
 
     pub fn code(&self) -> ErrorCode {
+        if self.lacks_quorum { ErrorCode::NoQuorum } else { self.own_code() }
+    }
+
+    fn own_code(&self) -> ErrorCode {
         let code = self.code.or_else(|| self.cause().map(ErrorCode::of_request));
         code.unwrap_or(self.status.default_code())
     }

@@ -175,6 +175,9 @@ impl LocalBoard<'_> {
             Err(error @ BoardError::NoResponse(_)) if method == "GET" => {
                 Err(self.explain(error).of_read())
             }
+            Err(error @ BoardError::NoResponse(_)) => {
+                Err(self.explain(error).warn_if_outcome_unknown())
+            }
             result => result.map_err(|error| self.explain(error)),
         }
     }

@@ -15,15 +15,24 @@ let retryTimer = 0;
  */
 export let session = { board: "", token: "", limits: {} };
 
+/** The POST requests that change nothing. */
+const READING_POSTS = ["login", "qr", "v3/cluster/access/list"];
+
 /** Returns a successful response. Throws an error with the HTTP `status`, or without one if the board is unreachable. */
 async function sendRequest(path, options) {
   const response = await fetch(`/page/${path}`, options).catch(() => {
-    throw new Error(`Cannot reach ${session.board || "the board"}. Check its power and your network connection.`);
+    // A browser does not report whether it has sent the request.
+    const isChange = options?.method === "POST" && !READING_POSTS.includes(path);
+    const warning = isChange ? " The change may still take effect." : "";
+    throw new Error(`Cannot reach ${session.board || "the board"}. Check its power and your network connection.${warning}`);
   });
   if (response.ok) return response;
   let message = (await response.text()).trim();
   try {
-    message = JSON.parse(message).message || message;
+    const error = JSON.parse(message);
+    // Only the explanation says that a write may still take effect.
+    const isUnconfirmed = response.headers.get("Solder-Error") === "unconfirmed";
+    message = [error.message || message, isUnconfirmed && error.explanation].filter(Boolean).join(": ");
   } catch {
     // Only RPCs return errors as JSON. Other errors are plain text.
   }

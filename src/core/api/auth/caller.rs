@@ -121,6 +121,11 @@ impl Caller {
         self.stage.set(Stage::Committed);
     }
 
+    /// Returns whether `begin_write`, `begin_change` or `commit` was called.
+    pub(crate) fn has_begun_change(&self) -> bool {
+        matches!(self.stage.get(), Stage::Changing | Stage::Committed)
+    }
+
     /// Call this for each message of a stream, before authorizing it.
     pub(crate) fn begin_message(&self) {
         self.has_caught_up.set(false);

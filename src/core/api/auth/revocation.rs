@@ -96,9 +96,7 @@ impl Api {
         match caller.stage.get() {
             Stage::Started | Stage::Committed => Ok(()),
             Stage::Authorized => self.check_rights(caller),
-            Stage::Changing => {
-                self.check_rights(caller).map_err(|error| error.with_class(ErrorClass::Unconfirmed))
-            }
+            Stage::Changing => self.check_rights(caller).map_err(ApiError::of_unconfirmed_write),
         }
     }
 

@@ -128,7 +128,11 @@ impl UnaryHandler for rpc::AlarmRequest {
 
 /// Returns the active alarms of one kind, or all of them if `only` is `None`.
 async fn list_alarms(api: &Api, only: Option<AlarmKind>) -> ApiResult<Vec<rpc::AlarmMember>> {
-    let active = api.member.maintenance().alarms().await.map_err(ApiError::from_write)?;
+    let active = api.member.maintenance().alarms().await.map_err(|error| match error {
+        // etcd proposes even this read, so its timeout has the message of a write.
+        Error::Timeout => ApiError::deadline_exceeded(),
+        error => error.into(),
+    })?;
 
     let mut alarms = Vec::new();
     for (member, kind) in active {

@@ -4,7 +4,7 @@
 use futures_lite::future;
 use solder_base::signal::finished;
 use solder_base::types::Error;
-use solder_client::rpc::service;
+use solder_client::rpc::{Kind, service};
 use solder_http::{BodyError, Exchange, WebSocket};
 
 use super::counters::CallGuard;
@@ -270,6 +270,18 @@ impl PendingCall<'_> {
         Ok(())
     }
 
+    /// Returns after the client's timeout.
+    async fn timeout(&self) -> ApiError {
+        let error = self.deadline.timeout().await;
+
+        // These calls show when their change begins. A transaction may have none.
+        let target = self.endpoint.target;
+        let marks_change = target.service == service::KV || self.endpoint.effect == Effect::Cluster;
+        let may_apply =
+            target.kind == Kind::Write && (!marks_change || self.caller.has_begun_change());
+        if may_apply { error.of_unconfirmed_write() } else { error }
+    }
+
     /// Runs a unary handler within the client's timeout, counts its result, and sends the result.
     async fn run_unary(
         self,
@@ -287,7 +299,7 @@ impl PendingCall<'_> {
                 // A queued call (a lock or a campaign) handles its own timeout, because it has to
                 // leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
-                    let timeout = async { Err(self.deadline.timeout().await.into()) };
+                    let timeout = async { Err(self.timeout().await.into()) };
                     future::or(serving, timeout).await
                 } else {
                     serving.await

@@ -52,7 +52,7 @@ impl Deadline {
             None => pending().await,
         }
 
-        ApiError::from_write(Error::Timeout)
+        ApiError::deadline_exceeded()
     }
 
     /// Returns a future that completes when a stream or a waiting call has to end. Returns `None`

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 use std::fmt::Display;
+use std::mem;
 use std::time::Duration;
 
-use solder_base::types::{AuthError, Error, append_reason, limits};
+use solder_base::types::{AuthError, Error, UNKNOWN_OUTCOME, append_reason, limits};
 use solder_client::client::ErrorClass;
 use solder_client::rpc::{self, ParseError};
 use solder_cluster::access::AccessError;
@@ -119,6 +120,8 @@ pub struct Details {
     pub(crate) cause: Option<Error>,
     /// Overrides what `ApiError::class` derives from the code and the cause.
     class: Option<ErrorClass>,
+    /// The explanation has yet to say that the request's write may still take effect.
+    is_unconfirmed_write: bool,
 }
 
 impl ApiError {
@@ -130,6 +133,7 @@ impl ApiError {
             retry_after_s: None,
             cause: None,
             class: None,
+            is_unconfirmed_write: false,
         }))
     }
 
@@ -141,6 +145,23 @@ impl ApiError {
     pub fn with_class(mut self, class: ErrorClass) -> ApiError {
         self.class = Some(class);
         self
+    }
+
+    /// Marks the error of a write that may have been proposed.
+    pub(crate) fn of_unconfirmed_write(mut self) -> ApiError {
+        self.is_unconfirmed_write = true;
+        self.with_class(ErrorClass::Unconfirmed)
+    }
+
+    /// Ends the explanation of an unconfirmed write with a warning.
+    pub(crate) fn explain_outcome(mut self) -> ApiError {
+        if !mem::take(&mut self.is_unconfirmed_write) {
+            return self;
+        }
+
+        let cause = self.explanation.as_deref().unwrap_or("the cluster has not confirmed it");
+        let explanation = format!("{cause}. {UNKNOWN_OUTCOME}");
+        self.because(explanation)
     }
 
     /// What has become of the request. In doubt, it may have taken effect.
@@ -236,11 +257,16 @@ impl ApiError {
         ApiError::new(Code::Unknown, message.to_string())
     }
 
+    /// A deadline has passed. The request need not be a write.
+    pub(crate) fn deadline_exceeded() -> ApiError {
+        ApiError::new(Code::DeadlineExceeded, "context deadline exceeded")
+    }
+
     /// Converts the error of a write. Unlike a read, a write that timed out may still take effect,
     /// so etcd reports the two timeouts differently.
     pub fn from_write(error: Error) -> ApiError {
         match error {
-            Error::Timeout => ApiError::new(Code::DeadlineExceeded, "context deadline exceeded"),
+            Error::Timeout => ApiError::deadline_exceeded().of_unconfirmed_write(),
             error => error.into(),
         }
     }

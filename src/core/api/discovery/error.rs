@@ -85,7 +85,7 @@ impl V2Error {
 /// only after those.
 impl From<ApiError> for DiscoveryError {
     fn from(error: ApiError) -> DiscoveryError {
-        V2ErrorKind::INTERNAL.with_cause(error.message.clone()).into()
+        V2ErrorKind::INTERNAL.with_cause(error.explain_outcome().text().into_owned()).into()
     }
 }
 

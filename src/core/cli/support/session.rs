@@ -19,7 +19,7 @@ use super::login::{self, Login};
 use super::saved_logins::SavedLogins;
 use crate::output::error_format;
 use crate::output::print::Style;
-use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Response, store};
+use crate::{CliError, CliResult, Format, GlobalArgs, Output, Printer, Response, store};
 
 /// What a client command needs to send requests and print responses.
 pub struct Session {
@@ -132,15 +132,16 @@ impl Session {
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
     /// `what` names the keys in that warning, for example "services".
     pub async fn range(&self, range: KeyRange, what: &str) -> CliResult<RangeResponse> {
+        let read_error = |error| CliError::from(error).of_read();
         let request = store::range_at(range, 0);
         match self.client.range(&request).await {
             Err(error) if needs_diagnosis(&error) => {
                 let local = RangeRequest { serializable: true, ..request };
-                let last_known = self.client.range(&local).await.map_err(|_| error)?;
+                let last_known = self.client.range(&local).await.map_err(|_| read_error(error))?;
                 self.warn_local_view(what).await;
                 Ok(last_known)
             }
-            response => Ok(response?),
+            response => response.map_err(read_error),
         }
     }
 
@@ -170,7 +171,7 @@ impl Session {
         };
 
         let (diagnosis, lacks_quorum) = zip(self.diagnose(error.kind()), self.lacks_quorum()).await;
-        let error = if lacks_quorum { error.with_code(ErrorCode::NoQuorum) } else { error };
+        let error = if lacks_quorum { error.without_quorum() } else { error };
         match diagnosis {
             Some(diagnosis) => Err(error.with_explanation(&diagnosis)),
             None => Err(error),

@@ -210,6 +210,11 @@ impl From<AuthError> for Error {
     }
 }
 
+/// What a user is told about a write without a result. etcd's messages do not say it, and cannot
+/// change because clients match them.
+pub const UNKNOWN_OUTCOME: &str =
+    "The write may still take effect, or may have done so. Check before you repeat it";
+
 /// Appends `reason` to an etcd error message, without repeating text that they share.
 pub fn append_reason(message: &str, reason: &str) -> String {
     if reason.starts_with(message) {

@@ -17,7 +17,7 @@ mod range;
 pub use auth_error::AuthError;
 pub use backoff::Backoff;
 pub use bytes::Bytes;
-pub use error::{Error, append_reason};
+pub use error::{Error, UNKNOWN_OUTCOME, append_reason};
 pub use hex::{from_hex, hex};
 pub use id::{ClusterId, Index, LeaseId, NodeId, Revision, Term};
 pub use private::{PRIVATE_PREFIX, VisibleRange, is_private};

@@ -124,7 +124,7 @@ async fn set_several(
         match result {
             Ok(response) => session.printer().print(&CommandReport::new(command, &response))?,
             Err(error) => {
-                codes.push(error.print().code());
+                codes.push(error.of_write().print().code());
                 failed.push(output);
             }
         }

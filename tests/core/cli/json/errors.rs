@@ -4,7 +4,7 @@
 //! `json_cli` sets `SOLDER_WRITE_OUT=json`, and nothing listens at its default endpoint.
 
 use std::ffi::OsStr;
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt as _;
 
 use tempfile::TempDir;
@@ -96,6 +96,29 @@ fn only_a_write_that_times_out_has_an_unknown_outcome() {
 }
 
 #[test]
+fn only_a_write_that_times_out_says_that_it_may_still_apply() {
+    let server = Server::new().started();
+    fs::write(server.dir().join("read"), "\nget k\n\n\n").unwrap();
+    fs::write(server.dir().join("write"), "\nput k v\n\n\n").unwrap();
+    server.pause();
+
+    for (line, is_write) in [
+        ("put k v", true),
+        ("put k v -w json", true),
+        ("del k", true),
+        ("txn write", true),
+        ("lease grant 60", true),
+        ("get k", false),
+        ("txn read", false),
+    ] {
+        let cli = server.cli().current_dir(server.dir());
+        let output = cli.run(format!("{line} --command-timeout 100ms"));
+        assert!(output.stderr.contains("deadline exceeded"), "{output:?}");
+        assert_eq!(output.stderr.contains("may still take effect"), is_write, "{output:?}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_lost_quorum_has_its_own_code() {
     let mut cluster = Cluster::with_voters(2);
@@ -103,8 +126,11 @@ fn a_lost_quorum_has_its_own_code() {
     cluster.kill(1);
     cluster.server(0).wait_for_condition("no-quorum");
 
-    assert_json_error(&cli.run("get k --command-timeout 1s"), "no-quorum", EXIT_ERROR);
-    assert_json_error(&cli.run("put k v --command-timeout 1s"), "no-quorum", EXIT_ERROR);
+    for (line, is_write) in [("get k", false), ("put k v", true)] {
+        let output = cli.run(format!("{line} --command-timeout 1s"));
+        assert_json_error(&output, "no-quorum", EXIT_ERROR);
+        assert_eq!(output.stderr.contains("may still take effect"), is_write, "{output:?}");
+    }
 }
 
 #[test]

@@ -135,6 +135,37 @@ fn serves_local_data_and_rejects_other_requests() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn only_a_write_that_times_out_says_that_it_may_still_apply() {
+    require::solder();
+    let cluster = cluster_without_quorum();
+    let address = cluster.address(SURVIVOR);
+    let key = json!({"key": b64(b"key")});
+    let says_so =
+        |request: &Request<'_>| send(address, request).text.contains("may still take effect");
+
+    // The client's deadline passes.
+    let headers = &[("Grpc-Timeout".to_owned(), "200m".to_owned())];
+    for (path, body, is_write) in [
+        ("/v3/kv/put", key.clone(), true),
+        ("/v3/kv/txn", json!({"success": [{"request_put": key}]}), true),
+        ("/v3/lease/revoke", json!({"ID": LEASE_ID}), true),
+        ("/v3/kv/range", key.clone(), false),
+        ("/v3/kv/txn", json!({"success": [{"request_range": key}]}), false),
+        // This write waits for a read first, so it was never proposed.
+        ("/v3/auth/role/add", json!({"name": "reader"}), false),
+    ] {
+        let body = body.to_string();
+        let request = Request { headers, ..Request::post(path, body.as_bytes()) };
+        assert_eq!(says_so(&request), is_write, "{path} {body}");
+    }
+
+    // The server gives up.
+    assert!(says_so(&Request { method: "PUT", ..Request::post("/kv/key", b"new") }));
+    assert!(!says_so(&Request::get("/kv/key")));
+}
+
 /// The error lets a client try another member.
 #[test]
 #[ignore = "slow"]

@@ -73,5 +73,5 @@ async fn observe(name: &Bytes, session: &Session) -> CliResult {
             session.print(&Response::Get(&response))?;
         }
     };
-    or(follow, child::wait_for_stop(&mut signals)).await
+    or(follow, child::wait_for_stop(&mut signals)).await.map_err(CliError::of_read)
 }

@@ -12,7 +12,7 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use solder_client::rpc::TxnRequest;
+use solder_client::rpc::{RequestOp, TxnRequest};
 
 use self::script::{Script, Source};
 use crate::{CliError, CliResult, Response, Session, go};
@@ -41,8 +41,15 @@ pub(crate) async fn run(args: TxnArgs, session: &Session) -> CliResult {
     let source = Source { is_interactive: args.interactive, is_file };
 
     let request = read(Script::new(input, source))?;
-    let response = session.client.txn(&request).await?;
+    let response = session.client.txn(&request).await.map_err(|error| {
+        let error = CliError::from(error);
+        if only_reads(&request) { error.of_read() } else { error }
+    })?;
     session.print(&Response::Txn(&response))
+}
+
+fn only_reads(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| matches!(op, RequestOp::Range(_)))
 }
 
 /// Whether standard input is a regular file. Input from a pipe may be truncated.
