@@ -95,7 +95,7 @@ fn resolves_only_responding_instances_without_a_quorum() {
     fixture.cluster.kill("m1");
     fixture.cluster.kill("m2");
     wait::until("the status suggests a recovery", || {
-        fixture.wait_until_in_json_status()["fix"].to_string().contains("sudo solder recover")
+        fixture.wait_until_in_json_status()["fix"].to_string().contains("solder recover --data-dir")
     });
 
     let cli = fixture.cluster.cli("m0");
