@@ -20,11 +20,11 @@ use std::fs;
 use std::path::Path;
 
 use async_io::block_on;
-use solder_base::types::EntryId;
+use solder_base::types::{Command, EntryId, PutRequest};
 use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT, STORAGE_DAMAGED};
 use solder_cluster::board::{self, record};
 use solder_cluster::remedy::{self, Card, Responders, Setup, THIS_BOARD};
-use solder_cluster::startup::{self, Predecessor, Recovery};
+use solder_cluster::startup::{self, InheritedTokens, Predecessor, Recovery};
 use solder_config::{Settings, member_options};
 pub use solder_mvcc::store::Loss;
 use solder_process::systemd::poll;
@@ -47,6 +47,8 @@ pub struct Examination {
     /// The database or the WAL must be salvaged.
     pub is_damaged: bool,
     pub losses: Vec<Loss>,
+    /// The names of the access tokens.
+    pub tokens: Vec<String>,
     is_running: bool,
     is_in_conflict: bool,
 }
@@ -77,10 +79,12 @@ impl Examination {
             && let Ok(probe) = block_on(prober.probe_running())
         {
             let losses = Vec::new();
+            let read_tokens = |dir: &Path| Some(InheritedTokens::of_board(dir).token_names());
             return Ok(Examination {
                 probe,
                 is_damaged: false,
                 losses,
+                tokens: data_dir::inspect(dir, read_tokens).unwrap_or_default(),
                 is_running,
                 is_in_conflict,
             });
@@ -100,6 +104,7 @@ impl Examination {
             probe: block_on(prober.probe_from(&own, own_id)),
             is_damaged,
             losses: losses.unwrap_or_default(),
+            tokens: own.inherited.token_names(),
             is_running,
             is_in_conflict,
         })
@@ -131,8 +136,8 @@ impl Examination {
                 remedy::choose(Card::New, None, Responders::None).advice(setup)
             ),
             Responders::Quorum(_) => format!(
-                "the cluster still has a quorum of online voters, so {}{remedy}. If it reports \
-                 rolled-back storage, stop the other boards and try again",
+                "the cluster still has a quorum of online voters, so {}{remedy}. If it reports a \
+                 conflict or rolled-back storage, stop the other boards and try again",
                 if self.is_running { "" } else { "start Solder here, and " }
             ),
             Responders::Survivor(name) if is_unattended => format!(
@@ -204,7 +209,7 @@ fn read_own_data(
     }
 
     let salvage =
-        progress::during("examining the data", || Salvage::read(dir, out, keep_doubtful))?;
+        progress::during("examining the data", || startup::salvage(dir, out, keep_doubtful))?;
     Ok((Predecessor::from_salvage(&salvage)?, Some(salvage)))
 }
 
@@ -217,11 +222,11 @@ pub fn salvage_for_backup(
     keep_doubtful: bool,
 ) -> CliResult<Salvage> {
     let mut salvage =
-        progress::during("examining the data", || Salvage::read(dir, out, keep_doubtful))?;
+        progress::during("examining the data", || startup::salvage(dir, out, keep_doubtful))?;
     for part in parts {
         let keys = data_dir::inspect(dir, |dir| Some(part.salvaged_keys(dir)));
         for (key, value) in keys.unwrap_or_default() {
-            salvage.put(key, value)?;
+            salvage.run(&Command::Put(PutRequest { key, value, ..PutRequest::default() }))?;
         }
     }
     Ok(salvage)

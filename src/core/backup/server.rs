@@ -6,11 +6,13 @@
 //! | It is stopped and started by | the command | the operator |
 //! | A failed start is | rolled back | noticed by the operator, who still has the old data |
 
+use std::env;
 use std::path::{Path, PathBuf};
 
 use async_signal::Signals;
 use rustix::fs::{Access, access};
 use rustix::process::{getegid, geteuid};
+use solder_base::logging::hide_secrets;
 use solder_base::system::local_server::{self, DEFAULT_ADDRESS};
 use solder_base::system::{Owner, act_as_owner};
 use solder_base::types::KeyRange;
@@ -20,6 +22,7 @@ use solder_cluster::remedy::Setup;
 use solder_config::{Flags, HostInfo, Sections, Settings, Sources};
 use solder_process::error::needs_login;
 use solder_process::systemd::poll::{self, PollResult};
+use solder_process::systemd::settings::Accounts;
 use solder_process::systemd::{SystemctlError, Unit};
 use solder_process::{CliError, CliResult, ErrorCode, store};
 
@@ -44,11 +47,16 @@ pub struct ServerFlags {
     pub data_dir: Option<PathBuf>,
     pub config_file: Option<PathBuf>,
     pub name: Option<String>,
+    pub initial_cluster: Option<String>,
 }
 
 impl ServerFlags {
     pub fn is_empty(&self) -> bool {
-        self.data_dir.is_none() && self.config_file.is_none() && self.name.is_none()
+        self.data_dir.is_none() && self.config_file.is_none() && !self.has_settings()
+    }
+
+    fn has_settings(&self) -> bool {
+        self.name.is_some() || self.initial_cluster.is_some()
     }
 
     fn sources(&self, remembered: Option<Sources>, sections: Sections) -> CliResult<Sources> {
@@ -61,6 +69,7 @@ impl ServerFlags {
             ("data-dir", absolute(&self.data_dir)),
             ("config-file", absolute(&self.config_file)),
             ("name", self.name.clone()),
+            ("initial-cluster", self.initial_cluster.clone()),
         ]);
         Ok(Sources::of_stopped_server(&flags, &HostInfo::detect(sections)?, remembered)?)
     }
@@ -70,39 +79,40 @@ impl Server {
     /// Without flags, chooses the service, or else a running process, or else the data directory
     /// that `solder serve` would use. `port` prefers the process that serves clients there.
     pub fn find(flags: &ServerFlags, port: Option<u16>, sections: Sections) -> CliResult<Server> {
-        let variables = HostInfo::detect(sections)?.environment;
         let is_selected = flags.data_dir.is_some()
             || flags.config_file.is_some()
-            || ["SOLDER_DATA_DIR", "SOLDER_CONFIG_FILE"].iter().any(|&v| variables.contains_key(v));
+            || ["SOLDER_DATA_DIR", "SOLDER_CONFIG_FILE"]
+                .iter()
+                .any(|name| env::var_os(name).is_some());
 
         let unit = Unit::find();
-        let running = if is_selected || (unit.is_some() && port.is_none()) {
-            None
-        } else {
-            running_data_dir(port)
-        };
-        let dir = match &running {
-            Some(dir) => dir.clone(),
-            None => flags.sources(None, sections)?.program_settings(sections)?.data_dir,
+        let may_be_process = !is_selected && (unit.is_none() || port.is_some());
+        let running = may_be_process.then(|| running_data_dir(port)).flatten();
+        let dir = match (running, unit) {
+            (Some(dir), _) => dir,
+            (None, Some(unit)) if !is_selected => return Server::service(unit, flags),
+            (None, unit) => {
+                let dir = flags.sources(None, sections)?.program_settings(sections)?.data_dir;
+                if let Some(unit) = unit.filter(|unit| uses_dir(unit, &dir, sections)) {
+                    return Server::service(unit, flags);
+                }
+                dir
+            }
         };
 
-        let is_for_service = |unit: &Unit| {
-            let own = unit.settings(sections).map_or(unit.state_dir(), |own| own.data_dir);
-            if is_selected { is_same_dir(&own, &dir) } else { running.is_none() }
-        };
-        match unit.filter(is_for_service) {
-            Some(_) if flags.name.is_some() => Err(CliError::usage(
-                "--name is only for a server without the systemd service. Set `name` in the \
-                 service's config file",
-            )),
-            Some(unit) => Ok(Server::Service(unit)),
-            None => {
-                let load = |dir: &Path| record::SETTINGS.file(dir).load_if_intact();
-                let remembered = data_dir::inspect(&dir, load);
-                let flags = ServerFlags { data_dir: Some(dir), ..flags.clone() };
-                Ok(Server::Process(Box::new(Process { flags, remembered })))
-            }
+        let remembered = data_dir::inspect(&dir, |dir| record::SETTINGS.file(dir).load_if_intact());
+        let flags = ServerFlags { data_dir: Some(dir), ..flags.clone() };
+        Ok(Server::Process(Box::new(Process { flags, remembered })))
+    }
+
+    fn service(unit: Unit, flags: &ServerFlags) -> CliResult<Server> {
+        if flags.has_settings() {
+            return Err(CliError::usage(
+                "--name and --initial-cluster are only for a server without the systemd service. \
+                 Set them in the service's config file",
+            ));
         }
+        Ok(Server::Service(unit))
     }
 
     pub fn unit(&self) -> Option<&Unit> {
@@ -210,11 +220,15 @@ impl Server {
         let Server::Process(process) = self else { return None };
         let sources = self.sources(sections).ok()?;
 
-        let mut advice = format!("--data-dir {}", process.flags.data_dir.as_ref()?.display());
-        if let Some(file) = sources.config_path().filter(|file| file.exists()) {
-            advice += &format!(" --config-file {}", file.display());
+        let mut command = "solder serve".to_owned();
+        for (name, value) in sources.given_flags() {
+            command += &format!(" --{name}={}", shlex::try_quote(value).ok()?);
         }
-        Some(format!("Now start the server: `solder serve {advice}`, with your other flags"))
+        let user = Accounts::Users.name(self.owner(process.flags.data_dir.as_ref()?).ok()?.uid);
+        Some(format!(
+            "Now start the server as you usually do, as the user {user}:\n  {}",
+            hide_secrets(&command)
+        ))
     }
 }
 
@@ -235,8 +249,9 @@ fn running_data_dir(port: Option<u16>) -> Option<PathBuf> {
     board::data_dir_of(process)
 }
 
-fn is_same_dir(left: &Path, right: &Path) -> bool {
-    left == right || left.canonicalize().is_ok_and(|left| right.canonicalize().ok() == Some(left))
+fn uses_dir(unit: &Unit, dir: &Path, sections: Sections) -> bool {
+    let own = unit.settings(sections).map_or(unit.state_dir(), |settings| settings.data_dir);
+    own == dir || own.canonicalize().is_ok_and(|own| dir.canonicalize().is_ok_and(|dir| own == dir))
 }
 
 /// Reads an arbitrary key. A demand for a login also shows that the server serves. The result is

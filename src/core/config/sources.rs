@@ -152,6 +152,11 @@ impl Sources {
         sources
     }
 
+    /// The names and values of the flags.
+    pub fn given_flags(&self) -> &BTreeMap<String, String> {
+        &self.flags
+    }
+
     /// Overrides a setting, as its flag would.
     pub fn set_flag(&mut self, name: &str, value: &str) {
         self.flags.insert(name.to_owned(), value.to_owned());

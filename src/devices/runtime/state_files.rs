@@ -349,9 +349,10 @@ pub fn saved_keys_of_stopped_outputs(data_dir: &Path, runtime_dir: &Path) -> Vec
     };
 
     let own = StateFiles::new(data_dir, &member.to_string());
-    let of_service = StateFiles { live_path: runtime_dir.join(LIVE_FILE), ..own.clone() };
-    let read = |files: &StateFiles| files.read_live().filter(|live| live.member == files.member);
-    let outputs = read(&of_service).or_else(|| read(&own)).unwrap_or_default().outputs;
+    // A reboot empties `runtime_dir`. In a container, the service may see another boot ID.
+    let of_service = CheckedFile::at(runtime_dir.join(LIVE_FILE)).load_unsynced();
+    let mut files = of_service.into_iter().chain(own.read_live());
+    let outputs = files.find(|live| live.member == own.member).unwrap_or_default().outputs;
 
     // Only an output records its polarity.
     let is_off = |saved: &SavedState| saved.active_low.is_some() && !saved.level().is_on();

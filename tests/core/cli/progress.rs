@@ -50,7 +50,7 @@ fn storage_commands_show_progress_on_a_terminal() {
     let mut server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());
 
-    assert_shows_progress(&cli, "backup backup.db", "snapshot: ", "Snapshot saved at");
+    assert_shows_progress(&cli, "backup backup.db", "snapshot: ", "Full backup of");
     assert_shows_progress(&cli, "defrag", "defragmenting ", "Finished defragmenting");
 
     server.terminate();

@@ -11,6 +11,7 @@ use solder_process::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind};
 use super::{BoardPart, LocalBoard, NotSaved};
+use crate::server::{Process, Server};
 
 const MAIN_FILE: &str = "solder.toml";
 const DROP_IN_DIR: &str = "conf.d";
@@ -31,12 +32,10 @@ impl BoardPart {
     pub(super) fn relocate(&mut self, board: &LocalBoard) -> CliResult {
         let saved_file = self.saved_config_file();
         let own_file = board.sources.config_path();
-        if !board.is_service() && self.has_drop_ins() && board.sources.drop_in_directory().is_none()
+        if let Server::Process(process) = &board.server
+            && let Some(saved) = &saved_file
         {
-            return Err(CliError::usage(format!(
-                "the backup has files in {DROP_IN_DIR}, which Solder reads only next to a config \
-                 file named {MAIN_FILE}. Pass such a file with --config-file"
-            )));
+            self.check_destination(saved, process, board)?;
         }
 
         let moves_all = board.is_service() && self.config_file.is_none();
@@ -52,13 +51,46 @@ impl BoardPart {
             }
         }
 
-        if !board.is_service() {
+        if board.is_service() {
+            self.leave_out_flags();
+        } else {
             self.leave_out_units();
         }
         if !moves_all {
             self.leave_out_empty_directories();
         }
         Ok(())
+    }
+
+    fn check_destination(&self, saved: &Path, process: &Process, board: &LocalBoard) -> CliResult {
+        if self.has_drop_ins() && board.sources.drop_in_directory().is_none() {
+            return Err(CliError::usage(format!(
+                "the backup has files in {DROP_IN_DIR}, which Solder reads only next to a config \
+                 file named {MAIN_FILE}. Pass such a file with --config-file"
+            )));
+        }
+
+        // The server's user can change what it remembers, and must not choose where root writes.
+        let is_remembered = process.flags.config_file.is_none() && process.remembered.is_some();
+        match board.sources.config_path() {
+            Some(own) if is_remembered && own != saved => Err(CliError::usage(format!(
+                "the backup's config file was {}, but this server last used {}. Choose the file to \
+                 write with --config-file",
+                saved.display(),
+                own.display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn leave_out_flags(&mut self) {
+        let Some(saved) = self.record.remembered_settings() else { return };
+        for name in saved.given_flags().keys() {
+            if !["data-dir", "config-file", "name"].contains(&name.as_str()) {
+                let reason = "a flag of the server. Set it in the config file";
+                self.not_saved.push(NotSaved::new(Path::new(&format!("--{name}")), reason));
+            }
+        }
     }
 
     fn leave_out_units(&mut self) {

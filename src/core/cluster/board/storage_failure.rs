@@ -13,8 +13,8 @@ use solder_wal::WalError;
 use super::open_error::OpenError;
 
 const CHECK_DISK: &str = "make sure that the disk is writable and has free space, and that the \
-    service's user owns the files. Then run `sudo systemctl restart solder`. If `dmesg` shows I/O \
-    errors, replace the SD card";
+    service's user owns the files. Then restart Solder (`sudo systemctl restart solder` for the \
+    service). If `dmesg` shows I/O errors, replace the SD card";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageFailure {

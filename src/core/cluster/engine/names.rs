@@ -82,6 +82,16 @@ impl View {
         self.rejoin_advice_for(self.options.setup().elsewhere())
     }
 
+    /// Like `rejoin_advice`, for the boards other than `keeper`. This board may be the only one.
+    pub(crate) fn rejoin_advice_except(&self, keeper: NodeId) -> String {
+        let is_only_other = self.membership().members().all(|id| id == keeper || id == self.id());
+        if is_only_other && keeper != self.id() {
+            self.rejoin_advice()
+        } else {
+            self.rejoin_advice_elsewhere()
+        }
+    }
+
     fn rejoin_advice_for(&self, setup: Setup<'_>) -> String {
         // A cluster whose boards have their own TLS keys admits them only by invitation. The member
         // table normally shows that. A board that never reached the others has only its options to

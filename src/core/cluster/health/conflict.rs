@@ -190,8 +190,8 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
         format!("no board has all writes, so {choose_yourself}")
     };
 
-    format!(
-        "{first_step}{choice}. Then, on each other board, {}",
-        engine.view().rejoin_advice_elsewhere()
-    )
+    let view = engine.view();
+    let keeper = copies.complete().filter(|_| copies.unheard.is_empty());
+    let rejoin = keeper.map_or(view.rejoin_advice_elsewhere(), |id| view.rejoin_advice_except(id));
+    format!("{first_step}{choice}. Then, on each other board, {rejoin}")
 }

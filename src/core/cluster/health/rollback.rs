@@ -193,7 +193,7 @@ fn explain_only_voter(engine: &Engine, voter: &str) -> String {
              {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then, \
              on each other board, {}",
             engine.view().recovery_advice(newest_id),
-            engine.view().rejoin_advice_elsewhere()
+            engine.view().rejoin_advice_except(newest_id)
         )
     } else {
         format!(
@@ -218,7 +218,7 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
     let recovery = format!(
         "stop the other boards and {}. Then, on each other board, {}",
         engine.view().recovery_advice(newest_id),
-        engine.view().rejoin_advice_elsewhere()
+        engine.view().rejoin_advice_except(newest_id)
     );
 
     let needed = engine.membership().quorum_size();

@@ -195,7 +195,7 @@ fn drop_lost_services(
     Ok(lost.map(|row| delete(row.key)).collect())
 }
 
-fn delete(key: Bytes) -> Command {
+pub(super) fn delete(key: Bytes) -> Command {
     Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false })
 }
 

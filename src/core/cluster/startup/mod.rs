@@ -1,5 +1,5 @@
 //! Starts a member from its data directory. Also contains the offline operations: restore,
-//! defragment, and force-new-cluster.
+//! salvage, defragment, and force-new-cluster.
 
 mod board_name;
 mod bootstrap;
@@ -16,6 +16,7 @@ mod lineage;
 pub(crate) mod open;
 mod predecessor;
 mod restore;
+mod salvage;
 mod storage;
 mod token_ledger;
 mod token_rights;
@@ -36,6 +37,7 @@ pub use self::lineage::BackupRelation;
 pub use self::open::{MemberIds, open, open_on};
 pub use self::predecessor::Predecessor;
 pub use self::restore::{RestoreConfig, SnapshotOrigin, restore};
+pub use self::salvage::salvage;
 pub use self::token_ledger::{TokenLedger, TokenState};
 pub use self::unused_store::{StoreUse, find_store_use};
 pub use self::without_storage::open_without_storage;

@@ -65,7 +65,7 @@ impl AccessRules {
         }
     }
 
-    fn users(&self) -> Option<&(NodeId, Bytes)> {
+    pub(crate) fn users(&self) -> Option<&(NodeId, Bytes)> {
         self.members.iter().find(|(id, _)| *id == USERS_ROW)
     }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use solder_base::system::act_as_owner;
-use solder_base::types::{Bytes, Command, Entry, Payload, TxnOp, TxnRequest};
+use solder_base::types::{Bytes, Command, Entry, Index, Payload, TxnOp, TxnRequest};
 use solder_mvcc::store::{
     Lmdb, LmdbOptions, Loss, Remains, Salvaged, Store, StoreError, StoreOutline,
 };
@@ -24,6 +24,7 @@ use super::{SnapshotError, SnapshotScope, offline};
 /// A store with the salvaged data. Its directory is deleted on drop, unless it is kept.
 pub struct Salvage {
     salvaged: Salvaged,
+    last_entry: Index,
     scratch: ScratchDir,
 }
 
@@ -46,12 +47,14 @@ impl Salvage {
         let scratch = ScratchDir::create(out)?;
         let backend = Arc::new(Lmdb::open(out, &LmdbOptions::default())?);
         let entries = log.as_ref().map(|log| log.entries.as_slice());
+        let last_entry =
+            entries.and_then(<[Entry]>::last).map_or(outline.applied.index, Entry::index);
         let mut salvaged = Salvaged::build(&remains, entries, backend, keep_doubtful)?;
         if log.is_some_and(|log| log.loss.is_some()) {
             salvaged.losses.push(Loss::LaterChanges { after: salvaged.store.revision() });
         }
         salvaged.losses.extend(lost_writes);
-        Ok(Salvage { salvaged, scratch })
+        Ok(Salvage { salvaged, last_entry, scratch })
     }
 
     /// Empty if the store has everything.
@@ -63,9 +66,23 @@ impl Salvage {
         &self.salvaged.store
     }
 
+    /// The last entry of the original log that the store has.
+    pub fn last_entry(&self) -> Index {
+        self.last_entry
+    }
+
     /// Adds a write that the damaged store has missed.
-    pub fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), SnapshotError> {
-        Ok(self.salvaged.put(key, value)?)
+    pub fn run(&mut self, command: &Command) -> Result<(), SnapshotError> {
+        Ok(self.salvaged.amend(command)?)
+    }
+
+    pub fn replace_users(&mut self, row: &[u8]) -> Result<(), SnapshotError> {
+        Ok(self.salvaged.replace_users(row)?)
+    }
+
+    /// Forgets the losses that the caller has made up for.
+    pub fn retain_losses(&mut self, is_lost: impl FnMut(&Loss) -> bool) {
+        self.salvaged.losses.retain(is_lost);
     }
 
     /// Writes a snapshot with all keys. `name` describes `out` in errors.

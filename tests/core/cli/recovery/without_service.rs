@@ -7,11 +7,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
+use serde_json::{Value, json};
+use solder_cluster::board::record;
 use test_support::fault::CRASH_AT;
 use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains, require, wait};
 
 use super::safe_outputs::Relays;
+use crate::cli::helpers::EXIT_BAD_ARGUMENTS;
 use crate::cluster::Card;
 
 struct Board {
@@ -127,7 +130,7 @@ fn a_backup_brings_a_single_board_back_on_a_new_card() {
 
     let notes = hall.offline(&format!("restore {backup}"));
 
-    assert_contains(&notes, "Now start the server");
+    assert_contains(&notes, "--name=hall");
     hall.start_and_check();
     assert_eq!(hall.value("door"), "locked");
     assert_contains(&hall.cli().ok("access list"), "laptop");
@@ -191,6 +194,24 @@ fn a_trial_restore_does_not_overwrite_the_config_file_of_another_server() {
     assert_contains(&fs::read_to_string(hall.server.path("trial.conf")).unwrap(), "heater");
 }
 
+/// The server's user controls the data directory, and the restore may run as root.
+#[test]
+fn the_data_directory_cannot_choose_where_a_restore_writes_the_config_file() {
+    let mut hall = Board::first("hall");
+    let backup = hall.back_up();
+    hall.server.terminate();
+    let file = record::SETTINGS.file(&hall.server.data_dir());
+    let mut settings: Value = file.load().unwrap().unwrap();
+    settings["flags"]["config-file"] = json!(hall.server.path("chosen"));
+    file.store(&settings).unwrap();
+
+    let error =
+        hall.cli().fails_with(EXIT_BAD_ARGUMENTS, format!("restore {backup} --data-dir data"));
+
+    assert_contains(&error, "--config-file");
+    assert!(!hall.server.path("chosen").exists());
+}
+
 #[test]
 fn an_interrupted_restore_keeps_the_server_from_starting_until_it_is_repeated() {
     let mut hall = Board::first("hall");
@@ -229,6 +250,34 @@ fn recover_lists_the_keys_that_a_damaged_wal_loses_and_needs_consent() {
     hall.start_and_check();
     assert_eq!([hall.value("door"), hall.value("later/key")], ["locked", ""]);
     assert!(hall.server.conditions("storage-damaged").is_empty());
+}
+
+#[test]
+fn lost_writes_bring_back_no_access_that_was_withdrawn() {
+    let mut hall = Board::first("hall");
+    for command in [
+        "access new stolen",
+        "user add root:old",
+        "user grant-role root root",
+        "user add former:pw",
+    ] {
+        hall.cli().ok(command);
+    }
+    hall.cli().ok("put note destroyed-write");
+    for command in ["access revoke stolen", "access new later", "user delete former", "auth enable"]
+    {
+        hall.cli().ok(command);
+    }
+    hall.server.kill();
+    Card(hall.server.data_dir()).destroy_in_wal("destroyed-write");
+
+    let notes = hall.offline("recover --yes");
+
+    assert_contains(&notes, "still valid: later.");
+    hall.server.start();
+    hall.cli().fails("get note");
+    assert_eq!(hall.cli().retry("--user root:old user list").trim(), "root");
+    assert!(!hall.cli().ok("--user root:old access list").contains("stolen"));
 }
 
 #[test]

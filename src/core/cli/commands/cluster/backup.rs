@@ -155,7 +155,16 @@ fn find_board(
 
     // The port may belong to another server, or to an SSH tunnel.
     let listens = |port| board.settings.clients.listen_client.iter().any(|own| own.port() == port);
-    let is_addressed = board::has_data(&board.settings.data_dir) && port.is_none_or(listens);
+    let has_data = board::has_data(&board.settings.data_dir);
+    if must_be_full && !has_data && board.server.unit().is_none() {
+        return Err(CliError::other(format!(
+            "found no server on this machine, and no data in {}\n\
+             Run this with sudo on a board. For a stopped server, pass --data-dir",
+            board.settings.data_dir.display()
+        ))
+        .with_code(ErrorCode::NotFound));
+    }
+    let is_addressed = has_data && port.is_none_or(listens);
     Ok((must_be_full || is_addressed).then_some(board))
 }
 

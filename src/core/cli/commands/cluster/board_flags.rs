@@ -7,29 +7,30 @@ use solder_backup::server::{Server, ServerFlags};
 
 use crate::{CliResult, sections};
 
-const HEADING: &str = "Without the systemd service";
-
 #[derive(Args)]
 pub(crate) struct BoardFlags {
-    /// The server's data directory, in which it remembers its other flags [default: as in 'solder
-    /// serve'].
-    #[arg(long, value_name = "DIR", help_heading = HEADING)]
+    /// The data directory of a server without the systemd service. Its other flags are read from
+    /// there.
+    #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The server's config file [default: the file that it last used, or the place in a backup].
-    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    /// That server's config file [default: the file that it last used, or the place in a backup].
+    #[arg(long, value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// The board's name [default: the name that it last had, or the name in a full backup].
-    #[arg(long, help_heading = HEADING)]
+    /// That server's name [default: the name that it last had, or the name in a full backup].
+    #[arg(long)]
     name: Option<String>,
+    /// That server's static member list [default: the list that it last used].
+    #[arg(long, value_name = "NAME=URL,...")]
+    initial_cluster: Option<String>,
 }
 
 impl BoardFlags {
     pub(crate) fn flags(&self) -> ServerFlags {
-        let BoardFlags { data_dir, config_file, name } = self;
         ServerFlags {
-            data_dir: data_dir.clone(),
-            config_file: config_file.clone(),
-            name: name.clone(),
+            data_dir: self.data_dir.clone(),
+            config_file: self.config_file.clone(),
+            name: self.name.clone(),
+            initial_cluster: self.initial_cluster.clone(),
         }
     }
 

@@ -39,7 +39,6 @@ pub(crate) const AFTER_A_LOSS: &str = "If you have lost:
   an older key  sudo solder export KEY --backup FILE  (shows the saved value)
   one SD card   sudo solder join --from-backup FILE   (on the new card)
   the quorum    sudo solder recover                   (on a surviving board)
-  a card's data sudo solder recover                   (if no other board has it)
   all SD cards  sudo solder restore FILE              (then join the others)";
 
 /// The core's part of [`Outline::examples`].
@@ -107,7 +106,10 @@ fn core_everyday_flags(command: &str) -> &'static [&'static str] {
         "put" => &["ttl", "lease", "prev-kv", "if-absent", "if-value", "if-rev"],
         "watch" => &["prefix", "rev", "prev-kv", "now", "once"],
         "invite" => &["ttl", "uses", "card", "name", "package", "config"],
-        "restore" => &["dry-run", "data-only", "yes", "accesses", "data-dir"],
+        "backup" => &["store-only", "full", "data-dir"],
+        "join" => &["fresh", "from-backup", "replace", "data-dir"],
+        "recover" => &["dry-run", "yes", "save", "data-dir"],
+        "restore" => &["dry-run", "data-only", "yes", "data-dir"],
         "snapshot restore" => {
             &["data-dir", "name", "initial-cluster", "initial-advertise-peer-urls"]
         }

@@ -44,7 +44,7 @@ impl Report for BackupJoinReport {
 pub(super) fn run(file: &Path, args: JoinArgs, server: Server, printer: Printer) -> CliResult {
     reject_stdin(file)?;
     let parts = Program::running().backup_parts;
-    let command = format!("join --from-backup '{}'", file.display());
+    let command = args.command();
     let board = LocalBoard::find(server, sections(), parts, &command)?;
     if !args.dry_run && board.server.unit().is_none() {
         board.server.check_replaceable(&board.settings.data_dir, &command)?;

@@ -63,6 +63,26 @@ pub(crate) struct JoinArgs {
     board: BoardFlags,
 }
 
+impl JoinArgs {
+    /// The command to repeat, without the secret URL.
+    fn command(&self) -> String {
+        let mut command = "join".to_owned();
+        if self.fresh {
+            command += " --fresh";
+        }
+        if self.is_static {
+            command += " --static";
+        }
+        if let Some(name) = &self.replace {
+            command += &format!(" --replace '{name}'");
+        }
+        if let Some(file) = &self.from_backup {
+            command += &format!(" --from-backup '{}'", file.display());
+        }
+        command
+    }
+}
+
 #[derive(Serialize)]
 struct JoinReport {
     /// False if the board joins at its next start, or has started a cluster that waits for more
@@ -87,7 +107,7 @@ impl Report for JoinReport {
 pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
     let server = args.board.find_server()?;
     args.url = args.url.or(args.discovery.take());
-    if let Some(file) = args.from_backup.take() {
+    if let Some(file) = args.from_backup.clone() {
         return from_backup::run(&file, args, server, printer);
     }
 
@@ -100,20 +120,14 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
 
 fn preview(server: &Server, args: JoinArgs, printer: Printer) -> CliResult {
     let settings = server.settings(sections())?;
-    let url = args.url.map(|url| read_url(Some(url))).transpose()?;
-    let is_member = match (&url, server.unit()) {
-        (Some((_, url)), Some(unit)) => {
-            let membership = membership::check(unit, sections(), url, None, args.fresh);
-            matches!(membership, Membership::Member(_))
-        }
-        _ => false,
-    };
-    let keeps_data = is_member
-        || (!args.fresh
-            && url
-                .as_ref()
-                .is_some_and(|(_, url)| invitation::may_be_member(server, sections(), url)));
-    if let Some((_, url)) = url.filter(|_| !keeps_data) {
+    let url = args.url.map(|url| read_url(Some(url))).transpose()?.map(|(_, url)| url);
+    let is_member = url.as_ref().zip(server.unit()).is_some_and(|(url, unit)| {
+        matches!(membership::check(unit, sections(), url, None, args.fresh), Membership::Member(_))
+    });
+    let may_be_member =
+        url.as_ref().is_some_and(|url| invitation::may_be_member(server, sections(), url));
+    let keeps_data = is_member || (may_be_member && !args.fresh);
+    if let Some(url) = url.filter(|_| !keeps_data) {
         invitation::check(&url)?;
     }
 
@@ -134,13 +148,7 @@ fn preview(server: &Server, args: JoinArgs, printer: Printer) -> CliResult {
 fn join_at_next_start(server: &Server, args: JoinArgs, printer: Printer) -> CliResult {
     let settings = server.settings(sections())?;
     let dir = &settings.data_dir;
-    let flags = [(args.fresh, " --fresh"), (args.is_static, " --static")];
-    let flags = flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag));
-    let replace = args.replace.iter().map(|name| format!(" --replace '{name}'"));
-    server.check_replaceable(
-        dir,
-        &format!("join{}{}", String::from_iter(flags), String::from_iter(replace)),
-    )?;
+    server.check_replaceable(dir, &args.command())?;
 
     let mut pending = None;
     let mut keeps_data = false;

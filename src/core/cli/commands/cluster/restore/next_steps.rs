@@ -195,6 +195,14 @@ impl NextSteps<'_> {
             "Stop the other boards in --initial-cluster, and restore the same snapshot on each of \
              them"
         );
+        let (listed, saved) =
+            (self.settings.peers.initial_cluster.len(), self.backup.cluster.boards.len());
+        if saved > 1 && listed != saved {
+            errln!(
+                "Warning: --initial-cluster lists {listed} boards, but the backup has {saved}. \
+                 Restore every board with the same list, or they start separate clusters"
+            );
+        }
 
         if self.auth != self.backup.cluster.auth || !self.tokens.token_names().is_empty() {
             errln!(

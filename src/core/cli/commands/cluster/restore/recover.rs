@@ -123,7 +123,7 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
         )?;
     }
     confirm_losses(&found.losses, args)?;
-    let choice = tokens::prompt_before_recovery(args.accesses.clone(), dir)?;
+    let choice = tokens::prompt_before_recovery(args.accesses.clone(), &found.tokens)?;
     if !args.yes {
         // A board may have come back while the user was thinking.
         found.refresh(&settings)?;
@@ -198,6 +198,13 @@ fn save(file: &Path, server: Server, args: &RecoverArgs, printer: Printer) -> Cl
     write_full_backup(file, &part, |mut output| Ok(salvage.write_snapshot(&mut output, file)?))?;
     for omitted in &part.not_saved {
         errln!("Not saved: {omitted}");
+    }
+
+    if board.server.unit().is_none() {
+        errln!(
+            "Warning: without the systemd service, the file lacks the commands to outputs since the \
+             SD card failed. Their rules may switch those outputs on after the restore"
+        );
     }
 
     let file = file.display().to_string();

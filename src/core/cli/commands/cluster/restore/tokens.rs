@@ -1,11 +1,7 @@
 //! Lets the operator choose which access tokens stay valid after a restore or a recovery.
 
-use std::path::Path;
-
-use solder_backup::data_dir;
 use solder_backup::tokens::parse_choice;
 use solder_client::client::Client;
-use solder_cluster::startup::InheritedTokens;
 
 use crate::CliResult;
 use crate::support::prompt;
@@ -29,16 +25,13 @@ pub(super) fn prompt_early(
     Ok(Some(choice))
 }
 
-/// Like `prompt_early`, for a server without a quorum. Reads the tokens from its data directory.
+/// Like `prompt_early`, for a recovery of data that has the tokens in `names`.
 pub(super) fn prompt_before_recovery(
     given: Option<String>,
-    dir: &Path,
+    names: &[String],
 ) -> CliResult<Option<String>> {
-    let read_names = |dir: &Path| Some(InheritedTokens::of_board(dir).token_names());
-    let names = data_dir::inspect(dir, read_names).unwrap_or_default();
-
-    let Some(choice) = given else { return Ok(prompt_until_valid(&names)) };
-    parse_choice(&choice, &names)?;
+    let Some(choice) = given else { return Ok(prompt_until_valid(names)) };
+    parse_choice(&choice, names)?;
     Ok(Some(choice))
 }
 

@@ -19,8 +19,8 @@ pub enum Loss {
     #[display("earlier versions of the keys are lost, as after a compaction")]
     History,
     #[display(
-        "changes after revision {after} may be missing, including deletes and changes to users, \
-         because the WAL is damaged or does not have them"
+        "changes after revision {after} may be missing, including deletes, because the WAL is \
+         damaged or does not have them"
     )]
     LaterChanges { after: Revision },
     /// A write that is readable, but follows the damage in the WAL.

@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use solder_base::types::{
-    AlarmAction, AlarmRequest, Bytes, Command, CompareValue, DeleteRangeRequest, Entry, EntryId,
-    Index, KeyRange, KeyRev, LeaseId, Payload, ProposalId, PutRequest, TxnOp, TxnRequest,
-    USERS_ROW, limits,
+    AlarmAction, AlarmRequest, Command, CompareValue, DeleteRangeRequest, Entry, EntryId, Index,
+    KeyRange, KeyRev, LeaseId, Payload, ProposalId, TxnOp, TxnRequest, USERS_ROW, limits,
 };
 
 use super::records::Choice;
@@ -292,9 +291,19 @@ impl Salvaged {
         Ok(self.run(&Command::Compact { revision: self.store.revision() })?)
     }
 
-    pub fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), StoreError> {
+    /// Applies a command that the log does not have.
+    pub fn amend(&mut self, command: &Command) -> Result<(), StoreError> {
         self.clear_alarms()?;
-        self.run(&Command::Put(PutRequest { key, value, ..PutRequest::default() }))
+        self.run(command)
+    }
+
+    /// Replaces the users, the roles and the authentication setting with an intact copy.
+    pub fn replace_users(&mut self, row: &[u8]) -> Result<(), StoreError> {
+        self.flush()?;
+        self.store
+            .write(&mut |txn| txn.put(Table::Members, &format::member_key(USERS_ROW), row))?;
+        self.losses.retain(|loss| !matches!(loss, Loss::Users { .. }));
+        self.store.load()
     }
 
     /// An alarm could reject a command. A restore drops all alarms anyway.
