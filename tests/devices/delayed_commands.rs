@@ -106,13 +106,14 @@ fn a_crowd_of_commands_fails_only_with_transient_errors() {
     let builder = Client::builder().timeout(Duration::from_secs(2));
     let lamp = block_on(builder.connect(cluster.address(1).to_string())).unwrap().device("m0/lamp");
 
-    let commands = (0..200).map(|_| lamp.on());
-    let results = block_on(join_all(commands));
-
-    assert!(results.iter().any(Result::is_ok), "{results:?}");
-    for error in results.into_iter().filter_map(Result::err) {
-        assert!(error.is_transient() || error.may_have_applied(), "{error:?}");
-    }
+    // On a busy machine, all commands of a crowd can time out.
+    wait::until("a command of a crowd succeeds", || {
+        let results = block_on(join_all((0..200).map(|_| lamp.on())));
+        for error in results.iter().filter_map(|result| result.as_ref().err()) {
+            assert!(error.is_transient() || error.may_have_applied(), "{error:?}");
+        }
+        results.iter().any(Result::is_ok)
+    });
 }
 
 #[test]

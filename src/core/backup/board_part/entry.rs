@@ -85,6 +85,11 @@ impl Entry {
         Entry { user: ROOT.to_owned(), ..self }
     }
 
+    pub(super) fn give_to(&mut self, owner: Owner) {
+        self.user = Accounts::Users.name(owner.uid);
+        self.group = Accounts::Groups.name(owner.gid);
+    }
+
     /// Returns `None` if this board lacks the user. The file must not become root's instead.
     pub(super) fn owner(&self) -> Option<Owner> {
         let gid = Accounts::Groups.id(&self.group).unwrap_or(Owner::ROOT.gid);

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::process::geteuid;
 use solder_process::systemd::UNITS_DIR;
 use solder_process::systemd::settings::ENVIRONMENT_FILE;
 use solder_process::{CliError, CliResult};
@@ -55,6 +56,10 @@ impl BoardPart {
             self.leave_out_flags();
         } else {
             self.leave_out_units();
+            // Only root can create the files of other users.
+            if !geteuid().is_root() {
+                self.entries.iter_mut().for_each(|entry| entry.give_to(board.owner));
+            }
         }
         if !moves_all {
             self.leave_out_empty_directories();

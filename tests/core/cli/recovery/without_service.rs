@@ -4,14 +4,16 @@
 //! runtime. Every way back must keep both, without a file being copied by hand.
 
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use solder_base::system::create_private;
 use solder_cluster::board::record;
 use test_support::fault::CRASH_AT;
 use test_support::server::free_address;
-use test_support::{Cli, Server, assert_contains, require, wait};
+use test_support::{Cli, Server, assert_contains, repo_path, require, wait};
 
 use super::safe_outputs::Relays;
 use crate::cli::helpers::EXIT_BAD_ARGUMENTS;
@@ -83,9 +85,7 @@ impl Board {
     }
 
     fn config_file(&self) -> PathBuf {
-        let files = fs::read_dir(self.server.dir()).unwrap().map(|entry| entry.unwrap().path());
-        let mut configs = files.filter(|path| path.extension().is_some_and(|end| end == "toml"));
-        configs.next().unwrap()
+        self.server.path("solder.toml")
     }
 
     fn replace_card(&mut self) {
@@ -134,6 +134,33 @@ fn a_backup_brings_a_single_board_back_on_a_new_card() {
     hall.start_and_check();
     assert_eq!(hall.value("door"), "locked");
     assert_contains(&hall.cli().ok("access list"), "laptop");
+}
+
+#[test]
+fn restores_the_full_backup_of_a_service_with_version_0_6_0() {
+    let mut hall = Board::new("hall");
+    let backup = fs::read(repo_path("tests/data/0.6.0/hall.backup")).unwrap();
+    let mut file = create_private(&hall.server.path("hall.backup")).unwrap();
+    file.write_all(&backup).unwrap();
+
+    hall.offline("restore hall.backup --config-file solder.toml");
+
+    hall.start_and_check();
+    assert_eq!(hall.value("door"), "locked");
+    assert_eq!(hall.value("devices/hall/heater"), "off");
+}
+
+#[test]
+fn restores_the_snapshot_of_version_0_1_0() {
+    let mut hall = Board::new("hall");
+
+    let snapshot = repo_path("tests/data/0.1.0/snapshot");
+    let restore = ["restore", snapshot.to_str().unwrap(), "--data-dir", "data", "--name", "hall"];
+    let keys = hall.cli().json(restore)["keys"].clone();
+
+    assert_eq!(keys, 2);
+    hall.server.start();
+    hall.cli().retry("put check 1");
 }
 
 #[test]
