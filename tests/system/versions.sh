@@ -238,7 +238,7 @@ test_single() {
     check_board $kitchen
     check_limit_and_singleton $kitchen
 
-    say '== without space for a backup, the upgrade stops unless it is told to continue'
+    say '== without space for a backup, the upgrade stops unless the backup is skipped'
     run $kitchen 'mount -t tmpfs -o size=1m none /var/backups/solder'
     expect 'cannot save a backup' $kitchen sh -c "! $install_new"
     expect 'solder 0.4.0' $kitchen solder --version

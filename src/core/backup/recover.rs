@@ -142,7 +142,7 @@ impl Examination {
             ),
             Responders::Survivor(name) if is_unattended => format!(
                 "{name} is running and has newer data. To keep that data, {}",
-                remedy.advice(setup.elsewhere())
+                remedy.advice(setup.of_other_boards())
             ),
             Responders::Survivor(_) | Responders::None => return Ok(()),
         };

@@ -55,7 +55,7 @@ impl<'a> Setup<'a> {
     }
 
     /// The likely setup of the other boards, whose data directories are unknown.
-    pub fn elsewhere(self) -> Setup<'static> {
+    pub fn of_other_boards(self) -> Setup<'static> {
         Setup::of(self == Setup::Service, Path::new("DIR"))
     }
 

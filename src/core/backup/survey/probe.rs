@@ -149,7 +149,7 @@ impl Prober {
                 Err(error) => Err(ProbeError::Exchange(error)),
             };
         };
-        join_all(probe.others.iter_mut().map(|board| ask(board))).await;
+        join_all(probe.others.iter_mut().map(ask)).await;
     }
 }
 

@@ -13,7 +13,7 @@
 //!
 //! The marker of another boot stays until the member has heard from a leader, so that no restart
 //! before then forgets the power cut. Only the creation of a marker is synced. If another change is
-//! lost, the power has failed, and the old marker says so.
+//! lost, the power has failed, and the old marker records that.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -149,7 +149,7 @@ pub(crate) fn lost_wal_advice(options: &Options, has_others: bool) -> String {
     let survivor = Responders::Survivor("a learner that has the data");
     let recover = format!(
         "stop Solder here, and {}. Then {} here. If no other board has the data, {}",
-        remedy::choose(Card::Unusable, None, survivor).advice(setup.elsewhere()),
+        remedy::choose(Card::Unusable, None, survivor).advice(setup.of_other_boards()),
         remedy::choose(Card::Unusable, None, Responders::Successor("that board"))
             .with_invitations(options.membership.uses_board_keys)
             .advice(setup),

@@ -67,7 +67,7 @@ impl View {
     /// Advice to recover the cluster on this member.
     pub(crate) fn recovery_advice(&self, id: NodeId) -> String {
         let own = self.options.setup();
-        let setup = if id == self.id() { own } else { own.elsewhere() };
+        let setup = if id == self.id() { own } else { own.of_other_boards() };
         let name = self.display_name(id);
         remedy::choose(Card::Member, None, Responders::Survivor(&name)).advice(setup)
     }
@@ -78,8 +78,8 @@ impl View {
     }
 
     /// Like `rejoin_advice`, for the other boards.
-    pub(crate) fn rejoin_advice_elsewhere(&self) -> String {
-        self.rejoin_advice_for(self.options.setup().elsewhere())
+    pub(crate) fn rejoin_advice_for_others(&self) -> String {
+        self.rejoin_advice_for(self.options.setup().of_other_boards())
     }
 
     /// Like `rejoin_advice`, for the boards other than `keeper`. This board may be the only one.
@@ -88,7 +88,7 @@ impl View {
         if is_only_other && keeper != self.id() {
             self.rejoin_advice()
         } else {
-            self.rejoin_advice_elsewhere()
+            self.rejoin_advice_for_others()
         }
     }
 

@@ -173,7 +173,7 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
     let choose_yourself = format!(
         "compare the keys on each board with `solder get KEY --consistency s`, and choose a \
          board. Stop Solder on all other boards. On the chosen board, run {}",
-        engine.options().setup().elsewhere().command("recover")
+        engine.options().setup().of_other_boards().command("recover")
     );
     let choice = if !copies.unheard.is_empty() {
         format!(
@@ -192,6 +192,6 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
 
     let view = engine.view();
     let keeper = copies.complete().filter(|_| copies.unheard.is_empty());
-    let rejoin = keeper.map_or(view.rejoin_advice_elsewhere(), |id| view.rejoin_advice_except(id));
+    let rejoin = keeper.map_or(view.rejoin_advice_for_others(), |id| view.rejoin_advice_except(id));
     format!("{first_step}{choice}. Then, on each other board, {rejoin}")
 }

@@ -146,7 +146,7 @@ fn keep_data_advice(engine: &Engine) -> String {
         return format!(
             "To keep the data, stop Solder here, and {}. Afterwards, {} on the new card",
             remedy::choose(Card::New, None, Responders::Survivor("another board"))
-                .advice(setup.elsewhere()),
+                .advice(setup.of_other_boards()),
             rejoin(Responders::Successor("that board")).advice(setup)
         );
     }
@@ -216,7 +216,7 @@ fn last_resort(engine: &Engine) -> String {
     format!(
         "stop Solder here, and {}. If no board has intact data, {}",
         remedy::choose(Card::Unusable, None, Responders::Survivor("a board with intact data"))
-            .advice(setup.elsewhere()),
+            .advice(setup.of_other_boards()),
         salvage_advice(setup)
     )
 }

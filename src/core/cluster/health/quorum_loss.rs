@@ -181,7 +181,7 @@ impl Health {
         let removal = format!("If it is lost for good, run `solder member remove {member}`");
         let remedy = remedy::choose(Card::New, None, Responders::Quorum("a member"))
             .with_invitations(self.engine.member_table().uses_board_keys());
-        let rejoin = remedy.advice(self.engine.options().setup().elsewhere());
+        let rejoin = remedy.advice(self.engine.options().setup().of_other_boards());
         match remedy {
             Remedy::RejoinStatic { .. } => format!("{removal}. To add it again, {rejoin}"),
             _ => format!("To replace a board's SD card, {rejoin} on the new card. {removal}"),

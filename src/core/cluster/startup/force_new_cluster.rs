@@ -223,7 +223,7 @@ fn log_conversion(options: &Options, store: &Store, uses_board_keys: bool) {
         store.cluster(),
         store.applied().index,
         store.revision(),
-        JoinCommand::Fresh.advice(options.setup().elsewhere(), !uses_board_keys),
+        JoinCommand::Fresh.advice(options.setup().of_other_boards(), !uses_board_keys),
     );
 }
 

@@ -210,7 +210,7 @@ impl From<AuthError> for Error {
     }
 }
 
-/// What a user is told about a write without a result. etcd's messages do not say it, and cannot
+/// The warning about a write without a result. etcd's messages do not say it, and cannot
 /// change because clients match them.
 pub const UNKNOWN_OUTCOME: &str =
     "The write may still take effect, or may have done so. Check before you repeat it";

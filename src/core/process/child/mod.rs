@@ -52,7 +52,7 @@ use crate::{CliError, ErrorCode, go};
 /// The longest time that is reserved for SIGKILL to take effect before a lease expires.
 const KILL_MARGIN_MAX: Duration = Duration::from_secs(1);
 
-/// After this wait for descendants, the user is told why solder does not exit.
+/// After this wait for descendants, solder prints why it does not exit.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// A running command. Dropping it stops the command and its descendants.

@@ -145,7 +145,7 @@ fn check_remedy(remedy: Remedy<'_>, setup: Setup<'_>, args: &RestoreArgs) -> Cli
             errln!(
                 "Warning: {on} is running without a quorum. To keep its writes since the backup, \
                  {}, and let this board join it",
-                remedy.advice(setup.elsewhere())
+                remedy.advice(setup.of_other_boards())
             );
             if args.yes || args.dry_run {
                 return Ok(());

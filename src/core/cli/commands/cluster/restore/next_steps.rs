@@ -173,7 +173,7 @@ impl NextSteps<'_> {
         if let Some(names) = self.other_boards(self.old_clusters()) {
             let how = remedy::choose(Card::Unknown, None, Responders::Successor(THIS_BOARD))
                 .with_invitations(self.settings.peers.network.is_some())
-                .advice(Setup::of(self.is_service, &self.settings.data_dir).elsewhere());
+                .advice(Setup::of(self.is_service, &self.settings.data_dir).of_other_boards());
             errln!(
                 "These boards must join again: {names}. For each, {how}. Until then, boards that \
                  are still running remain a separate cluster, whose writes are lost when they join"

@@ -317,6 +317,10 @@ fn print_next_steps(probe: &ClusterProbe, tokens: &[String], setup: Setup<'_>, d
     let how = remedy::choose(Card::Unknown, None, Responders::Successor(THIS_BOARD))
         .with_invitations(probe.has_ca_key.is_some());
     if !names.is_empty() {
-        errln!("To add a board again ({}), {}.", names.join(", "), how.advice(setup.elsewhere()));
+        errln!(
+            "To add a board again ({}), {}.",
+            names.join(", "),
+            how.advice(setup.of_other_boards())
+        );
     }
 }

@@ -98,7 +98,7 @@ fn corrupt_member_condition(view: &View, member: NodeId) -> Condition {
     let fix = format!(
         "if an operator raised the alarm, run `solder alarm disarm`. Otherwise, run `solder \
          member remove {member}`. Then, on that board, {}",
-        view.rejoin_advice_elsewhere()
+        view.rejoin_advice_for_others()
     );
 
     view.attribute_to(member, ALARM_CORRUPT.with(details, fix))
