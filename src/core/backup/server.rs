@@ -55,6 +55,13 @@ impl ServerFlags {
         self.data_dir.is_none() && self.config_file.is_none() && !self.has_settings()
     }
 
+    fn selects_server(&self) -> bool {
+        let is_set = |variable: &&str| env::var_os(variable).is_some();
+        self.data_dir.is_some()
+            || self.config_file.is_some()
+            || ["SOLDER_DATA_DIR", "SOLDER_CONFIG_FILE"].iter().any(is_set)
+    }
+
     fn has_settings(&self) -> bool {
         self.name.is_some() || self.initial_cluster.is_some()
     }
@@ -79,12 +86,7 @@ impl Server {
     /// Without flags, chooses the service, or else a running process, or else the data directory
     /// that `solder serve` would use. `port` prefers the process that serves clients there.
     pub fn find(flags: &ServerFlags, port: Option<u16>, sections: Sections) -> CliResult<Server> {
-        let is_selected = flags.data_dir.is_some()
-            || flags.config_file.is_some()
-            || ["SOLDER_DATA_DIR", "SOLDER_CONFIG_FILE"]
-                .iter()
-                .any(|name| env::var_os(name).is_some());
-
+        let is_selected = flags.selects_server();
         let unit = Unit::find();
         let may_be_process = !is_selected && (unit.is_none() || port.is_some());
         let running = may_be_process.then(|| running_data_dir(port)).flatten();
@@ -103,6 +105,23 @@ impl Server {
         let remembered = data_dir::inspect(&dir, |dir| record::SETTINGS.file(dir).load_if_intact());
         let flags = ServerFlags { data_dir: Some(dir), ..flags.clone() };
         Ok(Server::Process(Box::new(Process { flags, remembered })))
+    }
+
+    /// Like `find`, for a command that replaces data. It must not create a directory in the current
+    /// directory, and leave the server that the operator has meant unchanged.
+    pub fn find_to_replace(flags: &ServerFlags, sections: Sections) -> CliResult<Server> {
+        let server = Server::find(flags, None, sections)?;
+        let is_chosen = flags.selects_server() || env::var_os("STATE_DIRECTORY").is_some();
+        if let Server::Process(process) = &server
+            && !is_chosen
+            && !process.flags.data_dir.as_deref().is_some_and(board::has_data)
+        {
+            return Err(CliError::usage(
+                "Solder does not run as a service here. Pass the server's data directory with \
+                 --data-dir",
+            ));
+        }
+        Ok(server)
     }
 
     fn service(unit: Unit, flags: &ServerFlags) -> CliResult<Server> {

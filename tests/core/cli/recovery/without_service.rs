@@ -206,6 +206,20 @@ fn nothing_replaces_the_data_of_a_running_server_or_a_foreign_directory() {
 }
 
 #[test]
+fn a_command_without_a_data_directory_creates_none() {
+    let mut hall = Board::first("hall");
+    let backup = hall.back_up();
+    hall.server.terminate();
+
+    // The command may find the running server of another test, which it refuses too.
+    for command in [&format!("restore {backup}"), "join --fresh --static"] {
+        let output = hall.cli().run(command);
+        assert!(!output.is_success(), "{output:?}");
+        assert_contains(&output.stderr, "--data-dir");
+    }
+}
+
+#[test]
 fn a_trial_restore_does_not_overwrite_the_config_file_of_another_server() {
     let mut hall = Board::first("hall");
     let backup = hall.back_up();

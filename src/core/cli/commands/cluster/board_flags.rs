@@ -35,7 +35,7 @@ impl BoardFlags {
     }
 
     pub(crate) fn find_server(&self) -> CliResult<Server> {
-        Server::find(&self.flags(), None, sections())
+        Server::find_to_replace(&self.flags(), sections())
     }
 }
 
