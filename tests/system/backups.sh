@@ -88,7 +88,8 @@ on "$kitchen" cat "$file" >"$backup"
 "$host" push "$kitchen" "$backup" /root/backup
 install_solder "$kitchen"
 # The service's registration was lost with the old SD card, so the restore prints the command that adds it again.
-expect "solder service add web --port 8080" "$kitchen" solder restore /root/backup
+# Hall still runs, so the restore needs --yes to go back to the backup.
+expect "solder service add web --port 8080" "$kitchen" solder restore /root/backup --yes
 expect off "$kitchen" solder get lamp
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join --fresh"
 soon off "$hall" solder get lamp
