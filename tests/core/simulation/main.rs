@@ -152,6 +152,13 @@ fn a_voter_learns_of_a_learners_recovery_without_a_leader() {
     run_all(&(2_021_120..2_021_121), Config::with_damage);
 }
 
+/// Small entries keep overtaking a large entry. If the probe lacks the large entry, the leader sends
+/// its whole window after each rejection, and the run never ends.
+#[test]
+fn a_large_entry_that_is_overtaken_causes_no_flood_of_appends() {
+    run_all(&(3_045_227..3_045_228), Config::random);
+}
+
 /// In a large cluster, learners get their entries from other members instead of the leader.
 #[test]
 fn guarantees_hold_when_members_relay_entries() {

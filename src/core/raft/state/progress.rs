@@ -26,7 +26,7 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use solder_base::types::{Entry, EntryId, Index, NodeId};
+use solder_base::types::{EntryId, Index, NodeId};
 
 use super::log::RaftLog;
 use super::lost_entries::LossDetector;
@@ -36,6 +36,9 @@ use crate::{Message, Options};
 
 /// A probe is repeated after each heartbeat response, so it must be small. On a slow link, many
 /// responses arrive while a large Append is still on its way.
+///
+/// A larger first entry is still sent. The peer would accept an empty probe without that entry, so
+/// the leader would send the whole window again each time that small entries overtake it.
 const PROBE_BYTES_MAX: u64 = 4 << 10;
 
 /// How a leader sends to a peer.
@@ -154,7 +157,7 @@ impl Progress {
         let entries = if self.disk.is_paused() {
             Vec::new()
         } else if self.stage == ProgressState::Probe {
-            self.probe_entries(log, limit, options)
+            log.slice_to(self.next, limit, options.append_bytes_max.min(PROBE_BYTES_MAX))
         } else if self.has_window(options.window_bytes) {
             log.slice_to(self.next, limit, options.append_bytes_max)
         } else {
@@ -174,14 +177,6 @@ impl Progress {
         self.flow.append_due = false;
         self.sent_commit = self.sent_commit.max(log.commit().min(last));
         Some(Message::Append { prev, entries, commit: log.commit() })
-    }
-
-    /// The entries of a probe. There are none if the first entry is too large.
-    fn probe_entries(&self, log: &RaftLog, limit: Index, options: &Options) -> Vec<Entry> {
-        let mut entries =
-            log.slice_to(self.next, limit, options.append_bytes_max.min(PROBE_BYTES_MAX));
-        entries.retain(|entry| entry.weight_bytes() <= PROBE_BYTES_MAX);
-        entries
     }
 
     /// Returns whether an Append should be sent now.
