@@ -1,8 +1,8 @@
 //! `solder backup`: saves the whole store and this board's `board_part` in one file.
 //!
 //! The store comes from this board. A running server sends it in exchange for a proof of access to
-//! its data directory, so the command needs no login, no quorum and no CA key. Without that access,
-//! as on another machine, the command saves only the store.
+//! its data directory, so the command needs no login, no quorum and no CA key. If it cannot read the
+//! directory, as on another machine, the command saves only the store.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -39,8 +39,8 @@ pub struct PeerMemory {
     /// The highest term in which the sender may have been a candidate. Only handshakes carry it.
     #[serde(skip)]
     pub last_candidacy: Term,
-    /// The sender has not lost power since it last had a leader. A sender that does not say so may
-    /// have lost power. Only handshakes carry it.
+    /// The sender has not lost power since it last had a leader. If this is false, the sender may
+    /// have lost power. Only handshakes carry this field.
     #[serde(skip)]
     pub has_kept_power: bool,
 }
