@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::{Bytes, NodeId};
 use solder_process::CliResult;
-use solder_replica::snapshot::SnapshotExtract;
+use solder_replica::snapshot::{Salvage, SnapshotExtract};
 
 use crate::restore::RestoreOutcome;
 
@@ -69,9 +69,9 @@ pub trait Part: Sync {
         None
     }
 
-    /// Returns the keys and values to add to the snapshot of a damaged data directory.
-    fn salvaged_keys(&self, _data_dir: &Path) -> Vec<(Bytes, Bytes)> {
-        Vec::new()
+    /// Returns the keys and values to add to the salvage of a disk that rejects writes.
+    fn salvaged_keys(&self, _data_dir: &Path, _: &Salvage) -> CliResult<Vec<(Bytes, Bytes)>> {
+        Ok(Vec::new())
     }
 }
 

@@ -224,8 +224,7 @@ pub fn salvage_for_backup(
     let mut salvage =
         progress::during("examining the data", || startup::salvage(dir, out, keep_doubtful))?;
     for part in parts {
-        let keys = data_dir::inspect(dir, |dir| Some(part.salvaged_keys(dir)));
-        for (key, value) in keys.unwrap_or_default() {
+        for (key, value) in data_dir::as_owner(dir, || part.salvaged_keys(dir, &salvage))? {
             salvage.run(&Command::Put(PutRequest { key, value, ..PutRequest::default() }))?;
         }
     }

@@ -88,5 +88,5 @@ pub use self::rename::RenameNotes;
 pub use self::settings::{
     DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, PwmTarget,
 };
-pub use self::state_files::saved_keys_of_stopped_outputs;
+pub use self::state_files::states_in_memory;
 pub use self::view::{Subscription, View};

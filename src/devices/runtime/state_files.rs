@@ -30,11 +30,9 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_base::system::runtime_directory;
-use solder_base::types::Bytes;
 use solder_cluster::board;
 use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
 use solder_device_logic::controller::{Changes, LeftOnOutputs, SavedOutputs, SavedState};
-use solder_device_logic::{DeviceName, KeyPart};
 
 use super::encoded_map::{EncodedMap, json_with};
 use super::markers::Marker;
@@ -339,29 +337,16 @@ impl StateFiles {
     }
 }
 
-/// Returns the key `saved` of each output that was off when the server of `data_dir` stopped. A
-/// disk that rejects writes may lack this state, and a reboot loses it. `runtime_dir` is the
-/// service's.
-pub fn saved_keys_of_stopped_outputs(data_dir: &Path, runtime_dir: &Path) -> Vec<(Bytes, Bytes)> {
-    let (Ok(member), Some(board)) = (board::member_id(data_dir), board::member_name(data_dir))
-    else {
-        return Vec::new();
-    };
+/// Returns the states that the server of `data_dir` has recorded in memory, where a failed disk
+/// cannot affect them. `None`: the server had no runtime directory, or the machine has rebooted.
+pub fn states_in_memory(data_dir: &Path, service_runtime_dir: &Path) -> Option<SavedOutputs> {
+    let member = board::member_id(data_dir).ok()?.to_string();
 
-    let own = StateFiles::new(data_dir, &member.to_string());
-    // A reboot empties `runtime_dir`. In a container, the service may see another boot ID.
-    let of_service = CheckedFile::at(runtime_dir.join(LIVE_FILE)).load_unsynced();
-    let mut files = of_service.into_iter().chain(own.read_live());
-    let outputs = files.find(|live| live.member == own.member).unwrap_or_default().outputs;
-
-    // Only an output records its polarity.
-    let is_off = |saved: &SavedState| saved.active_low.is_some() && !saved.level().is_on();
-    let mut keys = Vec::new();
-    for (name, saved) in outputs.iter().filter(|(_, saved)| is_off(saved)) {
-        let value = serde_json::to_vec(saved).expect("strings and numbers always serialize");
-        keys.push((DeviceName::new(&board, name).key(&KeyPart::Saved), value.into()));
-    }
-    keys
+    // A reboot empties these directories. In a container, the server may see another boot ID.
+    let dirs = runtime_directory().into_iter().chain([service_runtime_dir.to_owned()]);
+    dirs.filter_map(|dir| CheckedFile::at(dir.join(LIVE_FILE)).load_unsynced::<LiveFile>())
+        .find(|live| live.member == member)
+        .map(|live| live.outputs)
 }
 
 /// The state of a renamed device replaces what a removed device has left under the new name.

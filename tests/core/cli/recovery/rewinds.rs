@@ -265,24 +265,71 @@ fn the_end_of_a_conflict() {
     assert_eq!(value_of(&shed, "note"), FIRST_LOST);
 }
 
+/// Leaves a copy of the data in `card` that lacks the last commands, and returns their outputs.
+fn switch_off_after_the_card_has_failed(shed: &Service) -> Vec<&'static str> {
+    shed.systemctl("stop");
+    copy_dir(&shed.path("data"), &shed.path("card"));
+    shed.systemctl("restart");
+    shed.wait_until_ready();
+
+    // Rules and limits cannot change without the store.
+    let mut names = Vec::new();
+    for (name, _, _, off) in OUTPUTS.iter().filter(|(.., off)| off.starts_with("set ")) {
+        gpio(shed, name, off);
+        wait_for_value(shed, &format!("devices/shed/{name}"), "off");
+        names.push(*name);
+    }
+    shed.systemctl("stop");
+    names
+}
+
+/// Restores the file `salvaged` on a new card.
+fn restore_salvage(shed: &Service, relays: &Relays) {
+    stop_and_erase_data(shed);
+    relays.clear_history();
+    restore_backup(shed, &shed.path("salvaged").display().to_string());
+}
+
+#[track_caller]
+fn assert_never_on(shed: &Service, relays: &Relays, names: &[&str]) {
+    for name in names {
+        wait_for_value(shed, &format!("devices/shed/{name}"), "off");
+        assert!(!relays.history(name).contains("on"), "{name} was switched on");
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_salvage_of_a_card_that_has_rejected_the_last_writes() {
     let (shed, relays) = start_shed();
-    shed.systemctl("stop");
-    copy_dir(&shed.path("data"), &shed.path("card"));
-    shed.systemctl("restart");
-    switch(&shed, &["lamp"], "off");
-    shed.systemctl("stop");
-    // Only this file has the command. Under systemd, it is in memory.
-    fs::copy(shed.path("data/devices.live"), shed.path("card/devices.live")).unwrap();
+    let names = switch_off_after_the_card_has_failed(&shed);
+    let runtime_dir = shed.path("run/solder");
+    fs::create_dir_all(&runtime_dir).unwrap();
+    fs::copy(shed.path("data/devices.live"), runtime_dir.join("devices.live")).unwrap();
 
-    shed.cli().current_dir(shed.dir()).ok("recover --save salvaged --data-dir card");
-    stop_and_erase_data(&shed);
-    relays.clear_history();
-    restore_backup(&shed, &shed.path("salvaged").display().to_string());
+    let cli = shed.cli().current_dir(shed.dir()).env("RUNTIME_DIRECTORY", &runtime_dir);
+    cli.ok("recover --save salvaged --data-dir card");
+    restore_salvage(&shed, &relays);
 
     relays.wait_until_on("radiator");
-    wait_for_value(&shed, "devices/shed/lamp/set", "off");
-    assert!(!relays.history("lamp").contains("on"));
+    assert_never_on(&shed, &relays, &names);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_salvage_without_a_record_of_the_last_commands() {
+    let (shed, relays) = start_shed();
+    let names = switch_off_after_the_card_has_failed(&shed);
+
+    let output = shed.cli().current_dir(shed.dir()).run("recover --save salvaged --data-dir card");
+    assert!(output.is_success(), "{output:?}");
+    restore_salvage(&shed, &relays);
+
+    // Once the thermostat runs again, the other rules have read their inputs too.
+    wait_for_value(&shed, "devices/shed/temp", "15");
+    assert_never_on(&shed, &relays, &["radiator"]);
+    gpio(&shed, "radiator", "set $ auto");
+    relays.wait_until_on("radiator");
+    assert_never_on(&shed, &relays, &names);
+    assert_contains(&output.stderr, "solder gpio set shed/NAME auto");
 }

@@ -200,13 +200,6 @@ fn save(file: &Path, server: Server, args: &RecoverArgs, printer: Printer) -> Cl
         errln!("Not saved: {omitted}");
     }
 
-    if board.server.unit().is_none() {
-        errln!(
-            "Warning: without the systemd service, the file lacks the commands to outputs since the \
-             SD card failed. Their rules may switch those outputs on after the restore"
-        );
-    }
-
     let file = file.display().to_string();
     let restore = board.server.setup(dir).command_line(format_args!("restore '{file}'"));
     let text = format!("Saved {file}. Keep this file secret. On the new SD card, run `{restore}`");
