@@ -2,8 +2,8 @@
 //!
 //! Such a board still accepts commands, but its store lacks them. The backup may go to a new SD
 //! card, which knows only from its keys that an output must stay off. So the backup gets the states
-//! that the server has in memory. Without that record, any output may have been switched off for a
-//! reason, so the backup keeps all of them off.
+//! that the server has in memory. Without a complete record, any output may have been switched off
+//! for a reason, so the backup keeps all of them off.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -62,8 +62,9 @@ fn keep_off(board: &str, outputs: BTreeSet<String>, store: &Store) -> CliResult<
 
     if !states.is_empty() {
         errln!(
-            "The board has no record of its last commands, so its outputs will stay off after the \
-             restore.\nTo return an output to its rules, run `solder gpio set {board}/NAME auto`."
+            "The board may have lost its last commands, so its outputs will stay off after the \
+             restore.\nThen check its virtual switches and set points, and return each output to \
+             its rules with `solder gpio set {board}/NAME auto`."
         );
     }
     Ok(states)

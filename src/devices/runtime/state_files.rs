@@ -338,15 +338,19 @@ impl StateFiles {
 }
 
 /// Returns the states that the server of `data_dir` has recorded in memory, where a failed disk
-/// cannot affect them. `None`: the server had no runtime directory, or the machine has rebooted.
+/// cannot affect them. `None`: there is no record that is known to have all commands.
 pub fn states_in_memory(data_dir: &Path, service_runtime_dir: &Path) -> Option<SavedOutputs> {
     let member = board::member_id(data_dir).ok()?.to_string();
+    let mut dirs = runtime_directory().into_iter().chain([service_runtime_dir.to_owned()]);
+    dirs.find_map(|dir| complete_states(&dir, &member))
+}
 
-    // A reboot empties these directories. In a container, the server may see another boot ID.
-    let dirs = runtime_directory().into_iter().chain([service_runtime_dir.to_owned()]);
-    dirs.filter_map(|dir| CheckedFile::at(dir.join(LIVE_FILE)).load_unsynced::<LiveFile>())
-        .find(|live| live.member == member)
-        .map(|live| live.outputs)
+fn complete_states(runtime_dir: &Path, member: &str) -> Option<SavedOutputs> {
+    // A reboot empties the directory. In a container, the server may see another boot ID.
+    let live: LiveFile = CheckedFile::at(runtime_dir.join(LIVE_FILE)).load_unsynced()?;
+
+    // A server that has started on the failed disk may have lost earlier commands in a reboot.
+    (live.member == member && !live.lacks_store).then_some(live.outputs)
 }
 
 /// The state of a renamed device replaces what a removed device has left under the new name.
@@ -415,6 +419,19 @@ mod tests {
 
         save(&files, lamp(4), Some(SavedOutputs::new()));
         assert!(!OUTPUTS.file(dir.path()).path().exists());
+    }
+
+    #[test]
+    fn the_record_of_a_start_without_the_store_is_incomplete() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let mut files = StateFiles::new(dir.path(), "a");
+        files.live_path = dir.path().join(LIVE_FILE);
+        save(&files, lamp(1), None);
+        assert_eq!(complete_states(dir.path(), "a"), Some(lamp(1)));
+
+        files.lacks_store = true;
+        save(&files, lamp(2), None);
+        assert_eq!(complete_states(dir.path(), "a"), None);
     }
 
     #[test]
