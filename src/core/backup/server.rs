@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use async_signal::Signals;
 use rustix::fs::{Access, access};
 use rustix::process::{getegid, geteuid};
-use solder_base::logging::hide_secrets;
+use solder_base::logging::{HIDDEN, hide_secrets};
 use solder_base::system::local_server::{self, DEFAULT_ADDRESS};
 use solder_base::system::{Owner, act_as_owner};
 use solder_base::types::KeyRange;
@@ -239,16 +239,38 @@ impl Server {
         let Server::Process(process) = self else { return None };
         let sources = self.sources(sections).ok()?;
 
-        let mut command = "solder serve".to_owned();
-        for (name, value) in sources.given_flags() {
-            command += &format!(" --{name}={}", shlex::try_quote(value).ok()?);
+        let owner = self.owner(process.flags.data_dir.as_ref()?).ok()?;
+        let user = Accounts::Users.name(owner.uid);
+
+        let command = start_command(&sources, sections)?;
+        let mut advice =
+            format!("Now start the server as you usually do, as the user {user}:\n  {command}");
+        if command.contains(HIDDEN) {
+            advice += &format!("\nReplace {HIDDEN} with the secret.");
         }
-        let user = Accounts::Users.name(self.owner(process.flags.data_dir.as_ref()?).ok()?.uid);
-        Some(format!(
-            "Now start the server as you usually do, as the user {user}:\n  {}",
-            hide_secrets(&command)
-        ))
+        Some(advice)
     }
+}
+
+/// Returns the shell command that starts a plain process, without its secrets.
+fn start_command(sources: &Sources, sections: Sections) -> Option<String> {
+    let quote = |text: &str| Some(shlex::try_quote(&hide_secrets(text)).ok()?.into_owned());
+    let mut words = Vec::new();
+
+    // The directory may not exist on a new SD card.
+    let dir = sources.current_dir();
+    if dir.is_dir() && env::current_dir().ok().as_deref() != Some(dir) {
+        words.push(format!("cd {} &&", quote(dir.to_str()?)?));
+    }
+    for (name, value) in sources.given_variables(sections) {
+        words.push(format!("{name}={}", quote(&value)?));
+    }
+
+    words.push("solder serve".to_owned());
+    for (name, value) in sources.given_flags() {
+        words.push(format!("--{name}={}", quote(value)?));
+    }
+    Some(words.join(" "))
 }
 
 /// Fails if the `marker` of [`Server::unfinished_restore`] exists.

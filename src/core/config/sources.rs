@@ -69,6 +69,12 @@ impl ConfigFile {
     }
 }
 
+/// Returns the `SOLDER_` form of a `SOLDER_` or `ETCD_` variable's name.
+fn solder_variable(name: &str) -> Option<String> {
+    let key = name.strip_prefix("SOLDER_").or_else(|| name.strip_prefix("ETCD_"))?;
+    Some(format!("SOLDER_{key}"))
+}
+
 /// The settings that are needed to run a server's programs and to drive its outputs.
 pub struct ProgramSettings {
     pub name: String,
@@ -145,16 +151,29 @@ impl Sources {
 
         // The other variables are for clients, and may hold a password.
         let variables: Vec<_> = keys.into_iter().map(Key::env_name).collect();
-        sources.environment.retain(|name, _| match name.split_once('_') {
-            Some(("SOLDER" | "ETCD", key)) => variables.contains(&format!("SOLDER_{key}")),
-            _ => true,
-        });
+        sources
+            .environment
+            .retain(|name, _| solder_variable(name).is_none_or(|it| variables.contains(&it)));
         sources
     }
 
     /// The names and values of the flags.
     pub fn given_flags(&self) -> &BTreeMap<String, String> {
         &self.flags
+    }
+
+    /// The names and values of the variables that hold settings, unless a flag overrides them.
+    pub fn given_variables(&self, sections: Sections) -> BTreeMap<String, String> {
+        let overridden: Vec<_> = self.flags.keys().map(|name| Key::env_name(name)).collect();
+        let mut variables = self.to_remember(sections).environment;
+        variables
+            .retain(|name, _| solder_variable(name).is_some_and(|it| !overridden.contains(&it)));
+        variables
+    }
+
+    /// The directory at which relative paths start.
+    pub fn current_dir(&self) -> &Path {
+        &self.current_dir
     }
 
     /// Overrides a setting, as its flag would.

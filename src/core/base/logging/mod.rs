@@ -34,7 +34,7 @@ use rustix::fs::fstat;
 pub use self::names::{set_member_names, with_member_names};
 pub use self::rate_limit::{RateLimit, Suppressed};
 pub use self::time::{format_local, format_utc, now_s, now_utc};
-pub use crate::secret::hide_secrets;
+pub use crate::secret::{HIDDEN, hide_secrets};
 
 /// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.
 const LINE_BYTES_MAX: usize = 4096;

@@ -24,7 +24,7 @@ pub use self::url::SecretUrl;
 use crate::types::hex;
 
 /// Printed in place of a secret.
-const HIDDEN: &str = "(hidden)";
+pub const HIDDEN: &str = "(hidden)";
 
 /// A value that must not be printed. It has no `Display`, and its `Debug` prints `(hidden)`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]

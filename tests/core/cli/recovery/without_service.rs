@@ -137,6 +137,22 @@ fn a_backup_brings_a_single_board_back_on_a_new_card() {
 }
 
 #[test]
+fn the_printed_start_command_has_the_variables_and_the_directory() {
+    let mut hall = Board::new("hall");
+    hall.server.set_env("SOLDER_MAX_TXN_OPS", "7");
+    hall.server.start();
+    let backup = hall.back_up();
+    hall.replace_card();
+
+    let data_dir = hall.server.data_dir();
+    let elsewhere = hall.cli().current_dir("/");
+    let output = elsewhere.run(format!("restore {backup} --data-dir {}", data_dir.display()));
+
+    assert_contains(&output.stderr, "  cd /");
+    assert_contains(&output.stderr, " && SOLDER_MAX_TXN_OPS=7 ");
+}
+
+#[test]
 fn restores_the_full_backup_of_a_service_with_version_0_6_0() {
     let mut hall = Board::new("hall");
     let backup = fs::read(repo_path("tests/data/0.6.0/hall.backup")).unwrap();
