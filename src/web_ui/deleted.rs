@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use solder_api::lists::List;
-use solder_base::order;
 use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
 use solder_mvcc::store::RevRecord;
@@ -45,7 +44,7 @@ async fn build_list(api: &Api, prefix: &[u8], readable: &[Bytes]) -> ApiResult<L
     let mut deleted = Vec::new();
     for part in readable {
         deleted.extend(find_deleted(api, KeyRange::prefix(part), started).await?);
-        order::sort_by_key(&mut deleted, |(_, revision)| Reverse(*revision));
+        deleted.sort_by_key(|(_, revision)| Reverse(*revision));
         deleted.truncate(ENTRIES_MAX);
     }
 

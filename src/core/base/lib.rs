@@ -7,7 +7,6 @@ pub mod dbus;
 pub mod input;
 pub mod key_limits;
 pub mod logging;
-pub mod order;
 pub mod pieces;
 pub mod system;
 pub mod time_slice;

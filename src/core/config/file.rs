@@ -20,7 +20,6 @@ use std::path::Path;
 
 use serde_json::Value;
 use solder_base::input::{self, TextError};
-use solder_base::order;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
@@ -288,7 +287,7 @@ pub(crate) fn parse_document(file: &str, sections: Sections) -> Result<Vec<FileE
         }
     }
 
-    order::sort_by_key(&mut entries, |entry| entry.line);
+    entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 

@@ -10,7 +10,6 @@ use smol::Task;
 use solder_api::{
     Api, Frontend, poll_after_scrapes, serve_board_calls, watch_revocations, watch_wear,
 };
-use solder_base::order::move_to_front;
 use solder_base::system::{is_own_address, local_server};
 use solder_cluster::member::{Cluster, Member, RunningMember};
 use solder_config::{ListenUrl, Settings};
@@ -56,7 +55,7 @@ impl Listeners {
     pub(super) fn publish_addresses(&self) -> Option<UnixDatagram> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().filter_map(tcp_address).collect();
         // The addresses that this board has now come first.
-        move_to_front(&mut addresses, |address| is_own_address(address.ip()));
+        addresses.sort_by_key(|address| !is_own_address(address.ip()));
 
         match local_server::announce(&addresses) {
             Ok(socket) => socket,

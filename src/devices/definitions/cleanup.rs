@@ -2,7 +2,6 @@
 //!
 //! A shell comment precedes each command after which an output can be on more often.
 
-use solder_base::order::move_to_front;
 use solder_device_logic::{Automation, DeviceName, KeyPart, Limit, Rule, RuleCondition};
 
 use super::stored_keys::{StoredKey, StoredKeys};
@@ -12,7 +11,7 @@ use crate::suggestions::quote;
 pub(crate) fn script(removed: &DeviceName, stored: &StoredKeys) -> Option<String> {
     // Limits and modes restrain the rules, so they are removed last.
     let mut keys: Vec<&StoredKey> = stored.naming(removed).collect();
-    move_to_front(&mut keys, |key| key.part.is_automation());
+    keys.sort_by_key(|key| !key.part.is_automation());
 
     let mut lines = Vec::new();
     for key in keys {

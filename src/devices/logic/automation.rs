@@ -17,7 +17,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input;
-use solder_base::order::move_to_back;
 
 use super::action::excerpt;
 use super::condition::{parse_conditions, parse_level_test, split_at_while, write_windows};
@@ -195,7 +194,7 @@ fn parse_older_conditions(text: &str) -> Result<Vec<RuleCondition>, AutomationEr
 /// unchanged. Windows come last, and a single comparison never ends in a level.
 fn write_conditions(f: &mut fmt::Formatter<'_>, conditions: &[RuleCondition]) -> fmt::Result {
     let mut ordered: Vec<&RuleCondition> = conditions.iter().collect();
-    move_to_back(&mut ordered, |condition| condition.windows().is_some());
+    ordered.sort_by_key(|condition| condition.windows().is_some());
     for condition in ordered {
         write!(f, " while {condition}")?;
     }

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use solder_base::order;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::Client;
 use solder_process::{CliResult, store};
@@ -87,7 +86,7 @@ pub(crate) async fn jobs(queue: &Queue<'_>) -> CliResult<Vec<ListedJob>> {
         }
     }
 
-    order::sort_by_key(&mut jobs, |job| (job.has_failed_key, job.create_revision));
+    jobs.sort_by_key(|job| (job.has_failed_key, job.create_revision));
     Ok(jobs)
 }
 

@@ -5,7 +5,6 @@
 //! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and
 //! so on for the members in the order of registration.
 
-use solder_base::order;
 use solder_base::types::txn::put;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
@@ -54,7 +53,7 @@ impl Registry {
                 members.push(Registration { created: row.create, id: id.to_owned(), value });
             }
         }
-        order::sort_by_key(&mut members, |member| member.created);
+        members.sort_by_key(|member| member.created);
 
         Some(Registry { size, lease: size_row.lease, members, revision })
     }

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use futures_lite::future::zip;
 use solder_base::input::{SizeStyle, Url, format_size};
 use solder_base::logging;
-use solder_base::order;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_client::rpc::{Condition, conditions};
@@ -225,7 +224,7 @@ async fn take_snapshot(api: &Api, poll: impl Future) -> Result<Rc<BoardsSnapshot
         let board = BoardFacts { info: &info, role, contact, polled };
         boards.push(board_status(api, &board, leader, &all_conditions));
     }
-    order::sort_by(&mut boards, |left, right| left.id.cmp(&right.id));
+    boards.sort_by(|left, right| left.id.cmp(&right.id));
 
     let cluster = ClusterInfo {
         demo_cut_off_board: demo_cut_off_board(api).await,

@@ -1,7 +1,6 @@
 //! The status of the whole cluster, and the list of all its conditions.
 
 use serde::{Deserialize, Serialize};
-use solder_base::order;
 use solder_client::rpc::{Condition, conditions};
 use solder_cluster::member::VoterCheck;
 
@@ -84,7 +83,7 @@ impl ClusterStatus {
     /// Sorts the boards, adds the conditions of all parts to `conditions`, and sets `headline`,
     /// `is_healthy` and `quorum`.
     pub fn summarize(&mut self) {
-        order::sort_by(&mut self.boards, BoardStatus::display_order);
+        self.boards.sort_by(BoardStatus::display_order);
 
         let mut found = self.conditions_of_parts();
         found.append(&mut self.conditions);
@@ -98,7 +97,7 @@ impl ClusterStatus {
         if self.boards.len() == 2 && !is_blocked && !has_offline_board {
             found.push(no_failover());
         }
-        order::sort_by_key(&mut found, severity_rank);
+        found.sort_by_key(severity_rank);
 
         self.headline = headline.to_line();
         self.is_healthy = headline.is_healthy;

@@ -7,7 +7,6 @@
 
 use serde::Serialize;
 use solder_base::input::natural_order;
-use solder_base::order;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{BOARD_UNRESPONSIVE, DUPLICATE_PEER_URL, PEERS_DISCONNECTED};
 use solder_cluster::member::VoterCheck;
@@ -68,7 +67,7 @@ impl Failover {
 
         let critical = if current.len() == needed { current.clone() } else { ready.critical() };
         let mut critical = Vec::from_iter(critical.iter().map(|board| board.name.clone()));
-        order::sort_by(&mut critical, |left, right| natural_order(left, right));
+        critical.sort_by(|left, right| natural_order(left, right));
 
         Failover {
             voters: voters().count(),

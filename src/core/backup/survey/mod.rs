@@ -11,7 +11,6 @@ pub mod running;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use solder_base::order;
 use solder_base::types::{NodeId, Revision};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
@@ -149,9 +148,7 @@ fn merge(
     own: Option<&CurrentData>,
 ) -> Option<CurrentData> {
     let mut copies = copies.to_vec();
-    order::sort_by_key(&mut copies, |copy| {
-        (!copy.is_damaged, copy.cluster.auth.revision, copy.revision)
-    });
+    copies.sort_by_key(|copy| (!copy.is_damaged, copy.cluster.auth.revision, copy.revision));
 
     let mut store = copies.pop()?.clone();
     for other in copies {

@@ -6,7 +6,6 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use rustix::net::netdevice::name_to_index;
-use solder_base::order;
 use solder_base::system::is_own_address;
 use solder_mdns::Network;
 use solder_peer::PeerUrl;
@@ -136,9 +135,7 @@ fn one_per_interface(
     let is_fallback =
         |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
     // False sorts first: the primary address leads, and link-local addresses come last.
-    order::sort_by_key(&mut ipv4, |network| {
-        (Some(network.address) != primary, is_fallback(network.address))
-    });
+    ipv4.sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
 
     let mut found: Vec<Network> = Vec::new();
     for network in ipv4.into_iter().chain(ipv6) {

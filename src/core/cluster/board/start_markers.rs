@@ -11,7 +11,6 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use solder_base::order;
 use solder_base::system::{create_private, if_exists, sync_directory};
 use solder_base::types::{ProcessStart, StartHistory};
 
@@ -23,7 +22,7 @@ const PREFIX: &str = "start-";
 pub(super) fn complete(dir: &Path, saved: &StartHistory) -> io::Result<StartHistory> {
     let mut later = list(dir)?;
     later.retain(|start| start.number > saved.last().number);
-    order::sort_by_key(&mut later, |start| start.number);
+    later.sort_by_key(|start| start.number);
     Ok(StartHistory::new(saved.iter().chain(later)))
 }
 

@@ -36,7 +36,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use solder_base::logging::format_utc;
-use solder_base::order;
 use solder_base::system::{act_as_owner, if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
 use solder_mvcc::store::FileLock;
@@ -360,7 +359,7 @@ fn list_member_last(dir: &Path) -> io::Result<Vec<OsString>> {
     for entry in fs::read_dir(dir)? {
         names.push(entry?.file_name());
     }
-    order::sort_by_key(&mut names, |name| (name == MEMBER, name.clone()));
+    names.sort_by_key(|name| (name == MEMBER, name.clone()));
     Ok(names)
 }
 

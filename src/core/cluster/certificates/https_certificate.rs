@@ -12,7 +12,6 @@ use std::time::{Duration, SystemTime};
 
 use rustls::ServerConfig;
 use solder_base::blocking::unblock;
-use solder_base::order::move_to_front;
 use solder_base::signal::within;
 use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
@@ -187,7 +186,7 @@ impl Certificates {
     fn certificate_names(&self) -> Vec<String> {
         let preferred = self.preferred_addresses();
         let mut addresses = addresses();
-        move_to_front(&mut addresses, |address| preferred.contains(address));
+        addresses.sort_by_key(|address| !preferred.contains(address));
 
         let names =
             https_names::by_usefulness(&host_name(), &self.engine.view().name(), &addresses);

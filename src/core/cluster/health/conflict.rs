@@ -8,7 +8,6 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::input::natural_order;
-use solder_base::order;
 use solder_base::types::{NodeId, Revision};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DATA_CONFLICT;
@@ -62,7 +61,7 @@ fn describe_problem(engine: &Engine) -> String {
     let own = engine.view().display_name(engine.id());
     let mut others =
         Vec::from_iter(rivals(engine).into_iter().map(|id| engine.view().display_name(id)));
-    order::sort_by(&mut others, |left, right| natural_order(left, right));
+    others.sort_by(|left, right| natural_order(left, right));
     let others = list(&others);
 
     if engine.policies().conflicts.has_history_conflict(&engine.view()) {
@@ -150,7 +149,7 @@ impl Copies<'_> {
             self.unheard.iter().map(|id| format!("{} has not listed its writes", name(id))),
         );
 
-        order::sort_by(&mut facts, |left, right| natural_order(left, right));
+        facts.sort_by(|left, right| natural_order(left, right));
         list(&facts)
     }
 }

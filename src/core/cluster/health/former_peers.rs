@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::blocking::unblock;
-use solder_base::order::move_to_front;
 use solder_base::signal::join_all;
 use solder_base::types::MemberRow;
 use solder_peer::PeerUrl;
@@ -44,7 +43,7 @@ impl Health {
         loop {
             let mut urls = self.unused_urls(former);
             fastrand::shuffle(&mut urls);
-            move_to_front(&mut urls, |url| Some(url) == found.as_ref());
+            urls.sort_by_key(|url| Some(url) != found.as_ref());
             urls.truncate(URLS_PER_SEARCH);
 
             let results =

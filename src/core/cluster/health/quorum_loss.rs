@@ -9,7 +9,6 @@
 
 use std::time::{Duration, Instant};
 
-use solder_base::order;
 use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER};
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
@@ -231,7 +230,7 @@ impl Health {
             }
         }
         reachable.sort();
-        order::sort_by(&mut missing, |a, b| a.name.cmp(&b.name));
+        missing.sort_by(|a, b| a.name.cmp(&b.name));
 
         let rolled_back = rollback::explain(engine).map(|explanation| RolledBackVoters {
             count: rollback::rolled_back_voters(engine).len(),

@@ -13,7 +13,6 @@
 
 use std::collections::BTreeMap;
 
-use solder_base::order;
 use solder_base::types::reserved::SETTINGS_ROW;
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, Forming, MemberRow, Membership, NodeId,
@@ -181,7 +180,7 @@ fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
         founders.push((derive_member_id(urls, token), row));
     }
 
-    order::sort_by_key(&mut founders, |(id, _)| *id);
+    founders.sort_by_key(|(id, _)| *id);
     founders
 }
 

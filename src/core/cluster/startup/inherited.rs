@@ -16,7 +16,6 @@
 use std::mem;
 
 use serde_json::Value;
-use solder_base::order;
 use solder_base::types::reserved::{
     ACCESS_PREFIX, BOARD_PREFIX, BROWSER_PREFIX, INVITATION_PREFIX, SETTINGS_ROW,
 };
@@ -113,7 +112,7 @@ impl InheritedTokens {
         // If a key exists on both sides, such as a browser secret, the copied key wins.
         self.keys.rows.retain(|row| added.keys.rows.iter().all(|new| new.key != row.key));
         self.keys.rows.extend(added.keys.rows);
-        order::sort_by(&mut self.keys.rows, |left, right| left.key.cmp(&right.key));
+        self.keys.rows.sort_by(|left, right| left.key.cmp(&right.key));
         self.keys.leases.extend(added.keys.leases);
     }
 

@@ -19,7 +19,6 @@ use std::rc::Rc;
 
 use solder_base::blocking::unblock;
 use solder_base::input::Url;
-use solder_base::order::move_to_front;
 use solder_base::types::Bytes;
 
 use super::certificate;
@@ -34,7 +33,7 @@ pub(crate) async fn request(
     identity: TlsIdentity,
 ) -> Result<ReplacementCertificates, ExchangeError> {
     let mut peers: Vec<Rc<Peer>> = shared.peers.borrow().values().cloned().collect();
-    move_to_front(&mut peers, |peer| peer.is_voter.get());
+    peers.sort_by_key(|peer| !peer.is_voter.get());
 
     let mut errors = Vec::new();
     for peer in peers {

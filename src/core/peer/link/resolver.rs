@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use smol::lock::OnceCell;
 use solder_base::blocking::unblock;
 use solder_base::input::Url;
-use solder_base::order::move_to_front;
 use solder_base::signal::within;
 
 use crate::protocol::{LOOKUP_TIMEOUT, LOOKUPS_MAX};
@@ -83,7 +82,7 @@ impl Resolver {
         for address in &mut addresses {
             address.set_port(url.port);
         }
-        move_to_front(&mut addresses, SocketAddr::is_ipv4);
+        addresses.sort_by_key(SocketAddr::is_ipv6);
         Ok(addresses)
     }
 
@@ -128,7 +127,7 @@ impl Drop for Resolver {
 /// Puts the URLs that need no lookup first, for a caller that tries each URL once.
 pub(crate) fn addresses_first(urls: &[Url]) -> Vec<Url> {
     let mut urls = urls.to_vec();
-    move_to_front(&mut urls, |url| url.host.parse::<IpAddr>().is_ok());
+    urls.sort_by_key(|url| url.host.parse::<IpAddr>().is_err());
     urls
 }
 

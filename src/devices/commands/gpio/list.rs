@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 use solder_base::input::natural_order;
-use solder_base::order::{self, move_to_back};
 use solder_cli::{Format, Output, Report, Session, board_order};
 use solder_device_logic::controller::ShownCause;
 use solder_device_logic::{
@@ -126,7 +125,7 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
 
 fn sorted_boards(overview: &Overview) -> impl Iterator<Item = (&String, &BoardOverview)> {
     let mut boards = Vec::from_iter(&overview.boards);
-    order::sort_by(&mut boards, |(left, _), (right, _)| natural_order(left, right));
+    boards.sort_by(|(left, _), (right, _)| natural_order(left, right));
     boards.into_iter()
 }
 
@@ -139,8 +138,8 @@ fn device_rows(overview: &Overview, layout: Layout) -> Vec<[String; 7]> {
     // A line that is in use but not configured is named after the line. These follow the configured
     // devices.
     let mut devices = Vec::from_iter(&overview.devices);
-    order::sort_by(&mut devices, |(left, _), (right, _)| board_order(left, right));
-    move_to_back(&mut devices, |(name, state)| {
+    devices.sort_by(|(left, _), (right, _)| board_order(left, right));
+    devices.sort_by_key(|(name, state)| {
         name.split_once('/').is_some_and(|(_, name)| name == state.line)
     });
     for (name, state) in devices {

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use solder_base::order;
 use solder_device_logic::controller::{Changes, MissedRule};
 use solder_device_logic::{Report, UNKNOWN};
 
@@ -179,7 +178,7 @@ impl HistoryBuffer {
         for (device, history) in mem::take(&mut self.entries) {
             entries.extend(history.into_entries(&device, |at_ms| unix_s(started_at, at_ms)));
         }
-        order::sort_by_key(&mut entries, |entry| entry.at_s);
+        entries.sort_by_key(|entry| entry.at_s);
         entries
     }
 

@@ -33,7 +33,6 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use solder_base::logging;
-use solder_base::order;
 use solder_base::system::write_atomic;
 use solder_cluster::clock;
 
@@ -236,8 +235,8 @@ pub(super) fn read(dir: &Path, device: &str) -> DeviceHistory {
     }
 
     // The clock may have been set back.
-    order::sort_by_key(&mut history.samples, |(at, _)| *at);
-    order::sort_by_key(&mut history.changes, |(at, _)| *at);
+    history.samples.sort_by_key(|(at, _)| *at);
+    history.changes.sort_by_key(|(at, _)| *at);
     history
 }
 

@@ -34,7 +34,6 @@ use futures_lite::future::or;
 use smol::channel::Receiver;
 use solder_base::blocking::unblock;
 use solder_base::logging;
-use solder_base::order;
 use solder_base::signal::within;
 use solder_cluster::clock;
 use solder_device_logic::controller::Cursor;
@@ -367,7 +366,7 @@ impl HistoryRecorder {
         }
 
         // The entries about an outage are older than the start of this process.
-        order::sort_by_key(&mut history.changes, |(at_s, _)| *at_s);
+        history.changes.sort_by_key(|(at_s, _)| *at_s);
         history
     }
 }

@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::order;
 use solder_device_logic::DeviceName;
 
 use super::topics::Topics;
@@ -76,7 +75,7 @@ impl Identifiers {
         let mut boards: Vec<&str> =
             entities.iter().map(|(entity, _)| &*entity.device.board).collect();
         // Names that are already valid identifiers have priority.
-        order::sort_by_key(&mut boards, |board| (needs_sanitizing(board), *board));
+        boards.sort_by_key(|board| (needs_sanitizing(board), *board));
 
         for board in boards {
             if !self.boards.contains_key(board) {
@@ -91,9 +90,7 @@ impl Identifiers {
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
         // Earlier entities win a collision: main entities first, and then names that need no
         // sanitizing.
-        order::sort_by_key(&mut new, |(entity, _)| {
-            (entity.role, needs_sanitizing(&entity.device.name), entity)
-        });
+        new.sort_by_key(|(entity, _)| (entity.role, needs_sanitizing(&entity.device.name), entity));
 
         for (entity, platform) in new {
             let suffix = match entity.role {

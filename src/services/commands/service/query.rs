@@ -3,7 +3,6 @@
 //! `list` prints a server's listing. `watch` follows the keys of the instances.
 
 use serde::Serialize;
-use solder_base::order;
 use solder_cli::{Format, Output, Report, Session, board_order};
 use solder_client::rpc::EventType;
 use solder_process::{CliError, CliResult, ErrorCode, store};
@@ -32,7 +31,7 @@ impl Report for ServiceList {
         let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
         for (service, instances) in &self.services {
             let mut instances = Vec::from_iter(instances);
-            order::sort_by(&mut instances, |(left, _), (right, _)| board_order(left, right));
+            instances.sort_by(|(left, _), (right, _)| board_order(left, right));
             for (label, instance) in instances {
                 rows.push(instance_row(service, label, instance, self.are_singletons_unknown));
             }

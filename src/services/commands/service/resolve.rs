@@ -10,7 +10,6 @@ use async_io::Timer;
 use clap::Args;
 use serde::Serialize;
 use solder_base::input::write_duration;
-use solder_base::order::move_to_back;
 use solder_base::signal::within;
 use solder_cli::{Format, Output, Report, Session, values};
 use solder_client::client::ErrorKind;
@@ -114,7 +113,7 @@ fn healthy_instances<'a>(
     }
 
     instances.retain(|(_, _, instance)| has_tags(instance, &args.tags));
-    move_to_back(&mut instances, |(_, _, instance)| instance.is_standby());
+    instances.sort_by_key(|(_, _, instance)| instance.is_standby());
 
     // Several boards can register the same address, for example that of a printer.
     let mut addresses = BTreeSet::new();

@@ -182,7 +182,7 @@ async fn prepare(file: &ParsedFile, args: &ImportArgs, client: &Client) -> CliRe
 }
 
 fn invalid_file(path: &Path, mut errors: Vec<Problem>) -> CliError {
-    solder_base::order::sort_by_key(&mut errors, |error| error.line);
+    errors.sort_by_key(|error| error.line);
 
     let problems = count(errors.len(), "problem");
     let at_least = if errors.len() >= ERRORS_MAX { "at least " } else { "" };

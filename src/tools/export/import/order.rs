@@ -14,7 +14,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::order;
 use solder_base::types::Bytes;
 use solder_device_logic::{Combine, DeviceName, KeyPart, inputs_of};
 
@@ -60,7 +59,7 @@ pub(super) fn sort(changes: Vec<Change>, prefix: &[u8], stored: &StoredKeys) -> 
             let is_separable = is_separable(&output, &changes, prefix, stored);
             let inner = if is_separable { Boundary::SameOutput } else { Boundary::Inseparable };
 
-            order::sort_by_key(&mut changes, step_within_output);
+            changes.sort_by_key(step_within_output);
             for (index, change) in changes.into_iter().enumerate() {
                 sorted
                     .push(Change { boundary: if index == 0 { boundary } else { inner }, ..change });
@@ -70,7 +69,7 @@ pub(super) fn sort(changes: Vec<Change>, prefix: &[u8], stored: &StoredKeys) -> 
     }
 
     // Deletions come last, so that an interrupted import cannot lose a renamed key.
-    order::sort_by_key(&mut data, |change| (change.new.is_none(), change.key.clone()));
+    data.sort_by_key(|change| (change.new.is_none(), change.key.clone()));
     sorted.extend(data);
     sorted
 }

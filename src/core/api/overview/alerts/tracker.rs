@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use solder_base::order;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::SWITCH_ALERT;
@@ -114,7 +113,7 @@ impl AlertTracker {
             track(&alert.condition, Transition::Resolved, None);
         }
 
-        order::sort_by_key(&mut due, |(order, _)| *order);
+        due.sort_by_key(|(order, _)| *order);
         due.into_iter().map(|(_, alert)| alert).collect()
     }
 

@@ -4,7 +4,6 @@
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{self, DurationError};
-use solder_base::order;
 use solder_base::types::limits;
 use solder_client::client::ErrorKind;
 use solder_client::rpc::{
@@ -273,7 +272,7 @@ async fn explain_learner(error: CliError, target_id: u64, session: &Session) -> 
     // A voter has no name until it has started.
     let mut names: Vec<&str> = voters.iter().map(|voter| voter.name.as_str()).collect();
     names.retain(|name| !name.is_empty());
-    order::sort_by(&mut names, |left, right| input::natural_order(left, right));
+    names.sort_by(|left, right| input::natural_order(left, right));
 
     error.map_message(|message| {
         format!(

@@ -11,7 +11,6 @@ use clap::Subcommand;
 use serde::Serialize;
 use serde_json::{Value, json};
 use solder_base::input::natural_order;
-use solder_base::order::{self, move_to_front};
 use solder_base::signal::join_all;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
@@ -106,7 +105,7 @@ pub(crate) async fn run(
     session: &Session,
 ) -> CliResult {
     let mut list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
-    order::sort_by(&mut list.members, |left, right| natural_order(&left.name, &right.name));
+    list.members.sort_by(|left, right| natural_order(&left.name, &right.name));
     let members = &list.members;
     let whole_cluster = true;
     let targets = targets::find(whole_cluster, session).await?;
@@ -128,7 +127,7 @@ pub(crate) async fn run(
     }
 
     // Boards with a problem come first.
-    move_to_front(&mut boards, |board| !board["error"].is_null());
+    boards.sort_by_key(|board| board["error"].is_null());
 
     let via = member_name(members, list.header.map_or(0, |header| header.member_id));
     let report = PerfReport { version: env!("CARGO_PKG_VERSION"), via, put, get, boards };
@@ -177,7 +176,7 @@ async fn measure(request: impl AsyncFn() -> Result<(), ClientError>) -> Value {
         }
     }
 
-    order::sort_by(&mut latencies_ms, f64::total_cmp);
+    latencies_ms.sort_by(f64::total_cmp);
     let mut report = json!({ "count": latencies_ms.len() });
     if let Some(&slowest) = latencies_ms.last() {
         report["median_ms"] = latencies_ms[latencies_ms.len() / 2].into();

@@ -11,7 +11,6 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{SizeStyle, format_size};
-use solder_base::order::move_to_front;
 use solder_base::signal::join_all;
 use solder_base::system::act_as_owner;
 use solder_base::types::append_reason;
@@ -205,7 +204,7 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
 
     // Boards with a problem come first. Endpoints from `--endpoints` keep their order.
     if !session.as_etcdctl && targets.iter().any(|target| target.member.is_some()) {
-        move_to_front(&mut results, |health| health.failure.is_some());
+        results.sort_by_key(|health| health.failure.is_none());
     }
 
     session.print(&Response::EndpointHealth(&results))?;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input;
-use solder_base::order;
 use solder_base::secret::SecretUrl;
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
@@ -271,7 +270,7 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
     // Unreachable boards come first. etcdctl keeps the server's order, which is by ID.
     if !session.as_etcdctl {
         let is_reachable = |id| roles.unreached.iter().all(|unreached| unreached.id != id);
-        order::sort_by(&mut members.members, |left, right| {
+        members.members.sort_by(|left, right| {
             let by_state = is_reachable(left.id).cmp(&is_reachable(right.id));
             by_state.then_with(|| solder_base::input::natural_order(&left.name, &right.name))
         });

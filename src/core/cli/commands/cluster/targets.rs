@@ -12,7 +12,6 @@
 use std::fmt::Display;
 
 use solder_base::input::{Url, natural_order};
-use solder_base::order;
 use solder_client::client::{Client, ClientError, Endpoint, ErrorKind};
 use solder_client::rpc::{Member, RelayAction, RelayRequest, RelayResponse, ResponseHeader};
 use solder_cluster::board;
@@ -64,7 +63,7 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
     };
     let mut list = session.members().await.map_err(|error| failed(&error).caused_by(error))?;
     if !session.as_etcdctl {
-        order::sort_by(&mut list.members, |left, right| natural_order(&left.name, &right.name));
+        list.members.sort_by(|left, right| natural_order(&left.name, &right.name));
     }
 
     let mut endpoints = Vec::new();

@@ -14,7 +14,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use smol::lock::MutexGuardArc;
-use solder_base::order;
 use solder_base::secret::random_secret;
 use solder_base::signal::within;
 use solder_base::types::{Command, Error, LeaseId, hex};
@@ -116,7 +115,7 @@ impl Joining {
     fn hosts(&self) -> Vec<String> {
         let me = self.engine.id();
         let mut members = self.membership().local_members();
-        order::sort_by_key(&mut members, |member| (member.id != me, member.is_learner));
+        members.sort_by_key(|member| (member.id != me, member.is_learner));
         let is_alone = members.len() == 1;
 
         let mut hosts = Vec::new();

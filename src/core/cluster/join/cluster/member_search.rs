@@ -20,7 +20,6 @@ use async_io::Timer;
 use futures_lite::future::{or, zip};
 use solder_base::blocking::unblock;
 use solder_base::logging::RateLimit;
-use solder_base::order::move_to_back;
 use solder_base::signal::{join_all, within};
 use solder_base::types::scaled_timeout;
 use solder_peer::{MemberListClient, MemberListResponse, PeerUrl, Tls};
@@ -131,7 +130,7 @@ impl Joining {
     /// another. Voters come before learners, because one of them is the leader.
     fn candidates(&self, network: &PeerNetwork) -> Vec<PeerUrl> {
         let mut members: Vec<_> = self.membership().others().collect();
-        move_to_back(&mut members, |member| member.is_learner);
+        members.sort_by_key(|member| member.is_learner);
 
         let mut candidates = network.hints.clone();
         for member in members {

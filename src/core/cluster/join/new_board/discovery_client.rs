@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use solder_base::input::percent_encode;
-use solder_base::order;
 use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, send_plain};
 use solder_peer::token_label;
 
@@ -253,7 +252,7 @@ fn parse_error(response: &PlainAnswer) -> ErrorResponse {
 /// must agree on the first.
 fn sorted_registrations(token: EtcdNode) -> Vec<RegisteredBoard> {
     let mut nodes = token.nodes;
-    order::sort_by_key(&mut nodes, |node| node.created_index);
+    nodes.sort_by_key(|node| node.created_index);
     nodes.iter().filter_map(parse_registration).collect()
 }
 

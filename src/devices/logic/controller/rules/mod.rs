@@ -21,8 +21,6 @@ mod stored;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::order::move_to_front;
-
 pub(super) use self::automation::{RuleChange, RunningAutomation};
 pub(super) use self::editing::Edits;
 use self::legacy::LegacyState;
@@ -239,7 +237,7 @@ impl RuleSet {
         }
 
         // Among simultaneous changes, other rules beat wires, and then the last key wins.
-        move_to_front(&mut changes, |change| self.members[&change.part].wire().is_some());
+        changes.sort_by_key(|change| self.members[&change.part].wire().is_none());
         changes
     }
 

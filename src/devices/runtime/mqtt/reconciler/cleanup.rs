@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::order::move_to_back;
 use solder_device_logic::DeviceRegistry;
 
 use super::{OFFLINE, Reconciler, offline_v0_1};
@@ -88,9 +87,8 @@ impl Reconciler {
             .filter(|(_, topic)| boards.contains(topic.board()) && !self.is_in_use(topic))
             .collect();
 
-        move_to_back(&mut obsolete, |(_, topic)| {
-            matches!(topic, Topic::Device(_, TopicPart::Availability))
-        });
+        obsolete
+            .sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
         obsolete.into_iter().map(|(text, _)| text.clone()).collect()
     }
 
