@@ -10,8 +10,7 @@
 //! ```
 //!
 //! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor, and
-//! `LastSlice` adds the store's lineage to the last chunk of a transfer. Version 0.5 sends and
-//! expects these encodings.
+//! `LastSlice` adds the store's lineage to the last chunk of a transfer.
 
 use std::borrow::Cow;
 
@@ -20,7 +19,7 @@ use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
 use solder_raft::Envelope;
 
 use super::{
-    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferChunk, TransferMessage,
+    PeerMessage, PeerRequest, PeerResponse, Retired, TransferChunk, TransferMessage,
     TransferSession,
 };
 
@@ -53,12 +52,7 @@ enum WireMessage<'a> {
         number: u64,
         response: Cow<'a, PeerResponse>,
     },
-    Digest {
-        from: NodeId,
-        to: NodeId,
-        of: DigestScope,
-        hash: u32,
-    },
+    Retired(Retired),
     LastSlice {
         from: NodeId,
         to: NodeId,
@@ -100,7 +94,6 @@ impl<'a> WireMessage<'a> {
             PeerMessage::LinkTest { from, to, ref peers } => {
                 encode_links(from, to, peers.iter().map(|&id| (id, String::new())))
             }
-            PeerMessage::Digest { from, to, of, hash } => Self::Digest { from, to, of, hash },
         }
     }
 
@@ -122,7 +115,6 @@ impl<'a> WireMessage<'a> {
                 }
                 response => PeerMessage::Response { from, to, number, response },
             },
-            Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
             Self::LastSlice { from, to, session, chunk, lineage } => {
                 let mut chunk = Box::new(chunk.into_owned());
                 if let Some(tail) = &mut chunk.tail {
@@ -234,12 +226,6 @@ mod tests {
         assert_encoding(
             PeerMessage::Request { from: FROM, to: TO, number: 9, request },
             &[2, 1, 2, 9, 3],
-        );
-
-        let of = DigestScope::Applied(EntryId::new(5, 6));
-        assert_encoding(
-            PeerMessage::Digest { from: FROM, to: TO, of, hash: 9 },
-            &[4, 1, 2, 0, 5, 6, 9],
         );
     }
 }

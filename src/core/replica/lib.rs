@@ -54,5 +54,7 @@ pub use self::catch_up::{TransferChunk, TransferDone, TransferMessage, TransferS
 pub use self::effect::{Append, Effect, RequestResult, TransferJob};
 pub use self::event::{Event, RequestId};
 pub use self::peer_message::{DigestScope, PeerMessage};
-pub use self::peer_request::{BoardCallError, PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};
+pub use self::peer_request::{
+    BoardCallError, PeerRequest, PeerResponse, REQUEST_NUMBER_MIN, Retired,
+};
 pub use self::state_machine::{Options, Replica};

@@ -53,13 +53,6 @@ pub enum PeerMessage {
         to: NodeId,
         peers: Vec<NodeId>,
     },
-    /// Never sent, and ignored. Version 0.5 sends it in addition to its `comparison::Report`.
-    Digest {
-        from: NodeId,
-        to: NodeId,
-        of: DigestScope,
-        hash: u32,
-    },
 }
 
 impl PeerMessage {
@@ -71,8 +64,7 @@ impl PeerMessage {
             | PeerMessage::Request { from, to, .. }
             | PeerMessage::Response { from, to, .. }
             | PeerMessage::LinkReport { from, to, .. }
-            | PeerMessage::LinkTest { from, to, .. }
-            | PeerMessage::Digest { from, to, .. } => (*from, *to),
+            | PeerMessage::LinkTest { from, to, .. } => (*from, *to),
         }
     }
 }

@@ -2,8 +2,7 @@
 //! is not in the log. Some go from the leader to other members. The replica only defines them. Its
 //! caller sends and answers them.
 //!
-//! The order of variants and fields is part of the wire format. "Since level N" names the protocol
-//! level that the receiver must support.
+//! The order of variants and fields is part of the wire format.
 //!
 //! A new call between members does not belong here. It is a topic (`board_calls` in
 //! `solder_cluster`).
@@ -17,6 +16,11 @@ use crate::autopilot::RoleReason;
 /// The lowest `number` of a request. The wire format reserves 0 (see `codec`).
 pub const REQUEST_NUMBER_MIN: u64 = 1;
 
+/// Keeps the index of a variant that no member sends, so that the following variants keep theirs.
+/// It has no values, so decoding it fails.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Retired {}
+
 /// A request to another member. Every request is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
@@ -24,24 +28,28 @@ pub enum PeerRequest {
     KeepAlive(LeaseId),
     /// The remaining time of this lease.
     TimeLeft(LeaseId),
-    /// The IDs of all leases.
-    Leases,
-    /// The reason for each member's role. Since level 2.
+    Retired(Retired),
+    /// The reason for each member's role.
     Roles,
-    /// From the leader to a learner: fetch the CA key from here, because you will soon vote. Since
-    /// level 2.
+    /// From the leader to a learner: fetch the CA key from here, because you will soon vote.
     CaKey,
-    /// To the member that issued this token: which user does it belong to? Since level 4.
+    /// To the member that issued this token: which user does it belong to?
     Login(String),
     /// The replication status of each member.
     Positions,
     /// The member's conditions. `of_all` asks the leader to collect those of all members.
-    Conditions { of_all: bool },
+    Conditions {
+        of_all: bool,
+    },
     /// Does the member set `auto-compaction-retention`, even to 0?
     HasRetention,
-    /// A request for the API server of the member `target`. Any other receiver forwards it, and
+    /// A topic's request for the member `target`. Any other receiver forwards it, and
     /// waits up to `timeout_ms`. `body` is JSON, so that later versions can add requests.
-    BoardCall { target: NodeId, timeout_ms: u32, body: String },
+    BoardCall {
+        target: NodeId,
+        timeout_ms: u32,
+        body: String,
+    },
 }
 
 /// The response to a `PeerRequest`.
@@ -53,8 +61,7 @@ pub enum PeerResponse {
     KeptAlive(Option<i64>),
     /// The remaining and the granted time, in whole seconds.
     TimeLeft(Option<(i64, i64)>),
-    /// In order of expiry.
-    Leases(Vec<LeaseId>),
+    Retired(Retired),
     /// Exists only on the wire, for link messages (see `codec`).
     MemberTexts(Vec<(NodeId, String)>),
     /// Tells whether the asked member has the key now.
@@ -75,7 +82,7 @@ pub enum PeerResponse {
 /// name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum BoardCallError {
-    #[error("it runs an older version of Solder, which does not support this request")]
+    #[error("its version of Solder does not support this request")]
     Unsupported,
     /// Holds the address, the error and the duration of the failed connection attempts.
     #[error("it is unreachable ({0}). Check that it is running and that its network is up")]

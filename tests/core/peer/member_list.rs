@@ -124,7 +124,7 @@ fn member_sends_no_list_to_an_incompatible_version() {
         let mut client = RawConnection::connect(&node.url).await;
 
         let request = non_member_greeting(Purpose::MemberList);
-        let newer = Greeting { min_version: 3, max_version: 3, ..request };
+        let newer = Greeting { min_version: 4, max_version: 4, ..request };
 
         assert_eq!(client.greet(newer).await, Err(PeerRejection::VersionMismatch));
         client.assert_closed().await;
@@ -168,7 +168,7 @@ fn reports_a_member_with_a_newer_version() {
         let listener = RawListener::bind();
         let member = async {
             let (mut connection, greeting) = listener.accept_without_reply().await;
-            let reply = Greeting { min_version: 3, max_version: 3, ..greeting };
+            let reply = Greeting { min_version: 4, max_version: 4, ..greeting };
             connection.write(&reply.encode()).await;
             // Keep the connection open until the client closes it.
             connection.close_reason().await;

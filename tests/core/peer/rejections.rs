@@ -32,7 +32,7 @@ fn rejects_each_kind_of_wrong_greeting() {
         assert_eq!(try_greeting(&node, valid).await, Ok(()));
 
         for (invalid, reason) in [
-            (Greeting { min_version: 3, max_version: 7, ..valid }, PeerRejection::VersionMismatch),
+            (Greeting { min_version: 4, max_version: 7, ..valid }, PeerRejection::VersionMismatch),
             (Greeting { cluster: ClusterId(7), ..valid }, PeerRejection::OtherCluster),
             (Greeting { to: NodeId(3), ..valid }, PeerRejection::WrongMember),
             (Greeting { from: NodeId(1), ..valid }, PeerRejection::DuplicateId),
@@ -120,7 +120,7 @@ fn connecting_node_detects_an_incompatible_version_in_the_reply() {
         node.set_members([member_at(2, peer.url())]);
 
         let (mut connection, greeting) = peer.accept_without_reply().await;
-        let reply = Greeting { min_version: 3, max_version: 3, ..reply_to(greeting) };
+        let reply = Greeting { min_version: 4, max_version: 4, ..reply_to(greeting) };
         connection.write(&reply.encode()).await;
 
         node.wait_until_rejected_by(2, PeerRejection::VersionMismatch).await;

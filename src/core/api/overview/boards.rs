@@ -30,7 +30,7 @@ use crate::status::{
 const POLL_MARGIN: Duration = Duration::from_millis(500);
 
 /// Replaces the other fixes, because a board that is refused for its version is not lost.
-const TOO_OLD_FIX: &str = "upgrade every board that runs Solder 0.4 or older";
+const TOO_OLD_FIX: &str = "upgrade every board whose version is too old for this cluster";
 
 /// The key that names the board that `solder demo` cuts off.
 const DEMO_KEY: &str = "demo/cut-off";

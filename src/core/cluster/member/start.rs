@@ -141,7 +141,6 @@ impl Member {
             PeerRequest::Login(token) => self.auth().login_reply(&token),
             PeerRequest::KeepAlive(_)
             | PeerRequest::TimeLeft(_)
-            | PeerRequest::Leases
             | PeerRequest::Roles
             | PeerRequest::Positions => {
                 // Any error becomes `NotLeading`, which makes the sender retry.

@@ -54,7 +54,7 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 pub enum CredentialsError {
     #[error("unreachable")]
     Unreachable,
-    #[error("it closed the connection, and may run an older version")]
+    #[error("it closed the connection")]
     Closed,
     #[error("it does not trust this board's keys")]
     Refused,

@@ -68,9 +68,9 @@ pub(crate) async fn greet_anonymously(
     write_greeting(stream, &ours).await?;
 
     let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => io::Error::other(
-            "the peer closed the connection without a response. It may run an older version",
-        ),
+        io::ErrorKind::UnexpectedEof => {
+            io::Error::other("the peer closed the connection without a response")
+        }
         _ => error,
     })?;
 

@@ -34,10 +34,9 @@
 //!    134  crc32             always last, and covers everything before it
 //! ```
 //!
-//! Version 0.2 has no fields after `flags`, and version 0.1 may also stop after `incarnation` or
-//! `has_leader`. Their greetings are decoded so that they can be refused with a reason (see
-//! `version`). Newer versions may add fields before the CRC, but a new call between members is a
-//! topic (`board_calls` in `solder_cluster`).
+//! Another version's greeting may be shorter or longer. Missing fields are 0, and unknown fields
+//! are ignored. A new call between members needs no field: it is a topic (`board_calls` in
+//! `solder_cluster`).
 //!
 //! In this example, member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection
 //! to member 2, accepting frames of 4 MiB. It knows member 2 with incarnation 7, second start, term
@@ -45,7 +44,7 @@
 //! leader of term 7.
 //!
 //! ```text
-//!   53 6f 6c 64 65 72 50 65 8a 00 01 00 02 00 00 00  magic, 138, versions 1 to 2, urgent, accepted
+//!   53 6f 6c 64 65 72 50 65 8a 00 01 00 03 00 00 00  magic, 138, versions 1 to 3, urgent, accepted
 //!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
 //!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
 //!   09 00 00 00 00 00 00 00                          incarnation
@@ -54,9 +53,9 @@
 //!   02 00 00 00 00 00 00 00 22 00 00 00 00 00 00 00  your_start
 //!   06 00 00 00 00 00 00 00 28 00 00 00 00 00 00 00  term, index
 //!   07 00 00 00 00 00 00 00 29 00 00 00 00 00 00 00  last
-//!   75                                               flags
+//!   01                                               flags
 //!   07 00 00 00 00 00 00 00                          last_candidacy
-//!   7b 07 6f 2f                                      crc32
+//!   dc 2d 73 17                                      crc32
 //! ```
 //!
 //! The dialling side sends its greeting first. Nothing else is read until both greetings have been
@@ -76,11 +75,13 @@ pub const GREETING_BYTES: usize = 138;
 /// host.
 pub(crate) const GREETING_BYTES_MAX: usize = 256;
 
-/// The shortest greeting that version 0.1 accepts. It ends after `incarnation`.
+/// The shortest valid greeting, which ends after `incarnation`.
 const GREETING_BYTES_MIN: usize = 56;
 
 /// The greeting's beginning up to the end of its length field.
 pub(crate) const GREETING_HEAD_BYTES: usize = 10;
+
+// The other bits are reserved (see `version`).
 
 /// As far as the sender knows, the receiver is one of exactly two voters.
 const FLAG_ONE_OF_TWO: u8 = 1;
@@ -90,8 +91,6 @@ const FLAG_ROLLED_BACK: u8 = 2;
 const FLAG_ENTRY_OF_TERM: u8 = 8;
 /// The sender has not lost power since it last had a leader.
 const FLAG_KEPT_POWER: u8 = 128;
-/// Always set, and never read. Version 0.5 refuses a peer without these bits.
-const FLAGS_FIXED: u8 = 4 | 16 | 32 | 64;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -226,7 +225,6 @@ impl Greeting {
             | flag_if(self.memory.is_rolled_back, FLAG_ROLLED_BACK)
             | flag_if(self.memory.is_entry_of_term, FLAG_ENTRY_OF_TERM)
             | flag_if(self.memory.has_kept_power, FLAG_KEPT_POWER)
-            | FLAGS_FIXED
     }
 
     /// The length of the greeting that begins with `head`, which needs at least
@@ -246,7 +244,9 @@ impl Greeting {
 
     /// Decodes exactly as many bytes as `length` returned.
     pub fn decode(bytes: &[u8]) -> Result<Greeting, GreetingError> {
-        let fields = verified_fields(bytes)?;
+        let received = verified_fields(bytes)?;
+        let mut fields = [0; GREETING_BYTES_MAX];
+        fields[..received.len()].copy_from_slice(received);
 
         let purpose_code = fields[14];
         let Some(&purpose) = Purpose::ALL.get(usize::from(purpose_code)) else {
@@ -259,7 +259,6 @@ impl Greeting {
             return Err(GreetingError::Versions);
         }
 
-        let flags = fields.get(125).copied().unwrap_or_default();
         Ok(Greeting {
             min_version,
             max_version,
@@ -270,16 +269,16 @@ impl Greeting {
             to: NodeId(read_le(&fields[32..40])),
             frame_bytes_max: read_le(&fields[40..44]) as u32,
             incarnation: read_le(&fields[44..52]),
-            your_incarnation: read_optional(fields, 52),
-            has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
-            start: read_process_start(fields, 61),
-            memory: read_memory(fields, flags),
+            your_incarnation: read_le(&fields[52..60]),
+            has_leader: fields[60] != 0,
+            start: read_process_start(&fields[61..77]),
+            memory: read_memory(&fields),
         })
     }
 
     /// Whether the sender cannot share a cluster with this version.
     pub(crate) fn is_too_old(&self) -> bool {
-        self.max_version < version::MEMBER_MIN
+        version::is_too_old(self.min_version..=self.max_version)
     }
 
     /// The highest version that both sides support.
@@ -305,27 +304,23 @@ fn verified_fields(bytes: &[u8]) -> Result<&[u8], GreetingError> {
     Ok(fields)
 }
 
-fn read_memory(fields: &[u8], flags: u8) -> PeerMemory {
+fn read_memory(fields: &[u8]) -> PeerMemory {
+    let flags = fields[125];
     PeerMemory {
-        start: read_process_start(fields, 77),
-        term: Term(read_optional(fields, 93)),
-        index: Index(read_optional(fields, 101)),
-        last: EntryId::new(read_optional(fields, 109), read_optional(fields, 117)),
+        start: read_process_start(&fields[77..93]),
+        term: Term(read_le(&fields[93..101])),
+        index: Index(read_le(&fields[101..109])),
+        last: EntryId::new(read_le(&fields[109..117]), read_le(&fields[117..125])),
         is_one_of_two: flags & FLAG_ONE_OF_TWO != 0,
         is_rolled_back: flags & FLAG_ROLLED_BACK != 0,
         is_entry_of_term: flags & FLAG_ENTRY_OF_TERM != 0,
-        last_candidacy: Term(read_optional(fields, 126)),
+        last_candidacy: Term(read_le(&fields[126..134])),
         has_kept_power: flags & FLAG_KEPT_POWER != 0,
     }
 }
 
-fn read_process_start(fields: &[u8], offset: usize) -> ProcessStart {
-    ProcessStart { number: read_optional(fields, offset), mark: read_optional(fields, offset + 8) }
-}
-
-/// Reads an 8-byte field that older versions omit. A missing field is 0.
-fn read_optional(fields: &[u8], offset: usize) -> u64 {
-    fields.get(offset..offset + 8).map_or(0, read_le)
+fn read_process_start(bytes: &[u8]) -> ProcessStart {
+    ProcessStart { number: read_le(&bytes[..8]), mark: read_le(&bytes[8..]) }
 }
 
 /// Reads a little-endian integer of up to 8 bytes.
@@ -339,7 +334,7 @@ mod tests {
 
     const GREETING: Greeting = Greeting {
         min_version: 1,
-        max_version: 2,
+        max_version: 3,
         purpose: Purpose::Urgent,
         refusal: None,
         cluster: ClusterId(5),
@@ -367,12 +362,12 @@ mod tests {
     fn encodes_the_documented_bytes() {
         let bytes = GREETING.encode();
         let expected = [
-            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 2, 0, 0, 0, 5, 0, 0, 0,
+            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 3, 0, 0, 0, 5, 0, 0, 0,
             0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0,
             0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0,
             0, 2, 0, 0, 0, 0, 0, 0, 0, 0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0,
-            0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 41, 0, 0, 0, 0, 0, 0, 0, 0x75, 7, 0, 0, 0, 0, 0,
-            0, 0, 0x7b, 0x07, 0x6f, 0x2f,
+            0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0,
+            0, 0xdc, 0x2d, 0x73, 0x17,
         ];
 
         assert_eq!(bytes, expected, "{bytes:02x?}");
@@ -386,7 +381,7 @@ mod tests {
             ..GREETING
         };
 
-        assert_eq!(greeting.encode()[125], FLAGS_FIXED | 1 | 8);
+        assert_eq!(greeting.encode()[125], 1 | 8);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
 
@@ -395,16 +390,8 @@ mod tests {
         let memory = PeerMemory { has_kept_power: true, ..GREETING.memory };
         let greeting = Greeting { memory, ..GREETING };
 
-        assert_eq!(greeting.encode()[125], FLAGS_FIXED | 1 | 128);
+        assert_eq!(greeting.encode()[125], 1 | 128);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
-    }
-
-    #[test]
-    fn has_the_versions_and_flags_that_version_0_5_expects() {
-        let bytes = Greeting::anonymous(Purpose::Urgent, 0).encode();
-
-        assert_eq!(bytes[10..14], [1, 0, 2, 0]);
-        assert_eq!(bytes[125], 0x74);
     }
 
     #[test]
@@ -448,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_a_shorter_greeting_from_an_older_version() {
+    fn the_fields_that_a_shorter_greeting_lacks_are_zero() {
         let shorter = |fields: u8| {
             let mut bytes = GREETING.encode()[..fields.into()].to_vec();
             bytes[8] = fields + 4;

@@ -109,7 +109,7 @@ fn rejects_a_board_with_an_incompatible_version() {
         let mut board = RawTlsConnection::connect_anonymously(&fixture.member.url).await;
 
         let newer =
-            Greeting { min_version: 3, max_version: 3, ..non_member_greeting(Purpose::Join) };
+            Greeting { min_version: 4, max_version: 4, ..non_member_greeting(Purpose::Join) };
 
         assert_eq!(board.greet(newer).await, Err(PeerRejection::VersionMismatch));
         board.assert_closed().await;

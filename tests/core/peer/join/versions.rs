@@ -16,7 +16,7 @@ fn greeting_of_0_4() -> Greeting {
     Greeting { min_version: 1, max_version: 1, ..non_member_greeting(Purpose::Join) }
 }
 
-fn greeting_of_0_5() -> Greeting {
+fn greeting_of_0_6() -> Greeting {
     Greeting { max_version: 2, ..greeting_of_0_4() }
 }
 
@@ -50,9 +50,9 @@ fn board_sends_no_request_to_version_0_4() {
 }
 
 #[test]
-fn board_joins_through_version_0_5() {
+fn board_joins_through_version_0_6() {
     run(async {
-        let joining = join_fake_member(greeting_of_0_5(), async |mut board| {
+        let joining = join_fake_member(greeting_of_0_6(), async |mut board| {
             board.read_proof().await;
             board.send_proof(member_mac(&SECRET, &board)).await;
             board.read_join_frame().await;
@@ -64,7 +64,7 @@ fn board_joins_through_version_0_5() {
 }
 
 #[test]
-fn member_accepts_the_proof_of_0_5_but_tells_0_4_to_upgrade() {
+fn member_accepts_the_proof_of_0_6_but_tells_0_4_to_upgrade() {
     run(async {
         let fixture = JoinFixture::start();
         let response_to = async |greeting| {
@@ -74,7 +74,7 @@ fn member_accepts_the_proof_of_0_5_but_tells_0_4_to_upgrade() {
             board.read_join_frame().await
         };
 
-        assert!(matches!(response_to(greeting_of_0_5()).await, JoinFrame::Proof { .. }));
+        assert!(matches!(response_to(greeting_of_0_6()).await, JoinFrame::Proof { .. }));
 
         let response = response_to(greeting_of_0_4()).await;
         let JoinFrame::Refused { reason: ProofRejection::Token, why } = response else {

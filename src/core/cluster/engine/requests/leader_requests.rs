@@ -80,10 +80,6 @@ impl PeerCalls<'_> {
             PeerRequest::TimeLeft(id) => {
                 self.engine.leases().time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
             }
-            PeerRequest::Leases => {
-                self.engine.leases().confirm_leadership().await?;
-                Ok(PeerResponse::Leases(self.engine.leases().ids()))
-            }
             PeerRequest::Roles => {
                 let Policies { autopilot, link_reports, .. } = &*self.engine.policies();
                 let reasons = autopilot.role_reasons(&self.engine.view(), link_reports);

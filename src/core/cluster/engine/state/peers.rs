@@ -92,7 +92,6 @@ impl EngineState {
     fn handle_peer_message(&mut self, message: PeerMessage) {
         let Policies { autopilot, link_reports, link_tester, .. } = &mut self.policies;
         match message {
-            PeerMessage::Digest { .. } => {}
             PeerMessage::LinkReport { from, broken, .. } => {
                 let is_test_result = link_reports.on_report(&self.view, from, broken);
                 if is_test_result {
