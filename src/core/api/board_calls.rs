@@ -1,22 +1,22 @@
 //! The requests that one board's API server sends to another over the peer connections. Unlike
 //! requests to a client URL, they need no access token and no public listener.
 //!
-//! A request is a `BoardCall` or an extension's own enum in JSON, and its response is a
-//! `Result<Value, RemoteError>`. Boards of different versions exchange them, so names and fields
-//! must not change.
-//!
-//! A new call between members is not a `BoardCall`, but a topic (`board_calls` in
-//! `solder_cluster`).
+//! Each request is a topic (`board_calls` in `solder_cluster`) whose response is a
+//! `Result<Value, RemoteError>`. The sender checks its client's permissions, so the handlers check
+//! none.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use solder_base::types::NodeId;
 use solder_cluster::member::Member;
 use solder_replica::BoardCallError;
 
-use super::codec::{ApiError, Code};
+use super::Api;
+use super::codec::{ApiError, ApiResult, Code};
 
 /// The codes that an error keeps on its way between boards. Any other code becomes `Unknown`.
 const RELAYED_CODES: [Code; 7] = [
@@ -29,16 +29,12 @@ const RELAYED_CODES: [Code; 7] = [
     Code::DataLoss,
 ];
 
-/// A request to another board. Every request is safe to repeat.
-#[derive(Serialize, Deserialize)]
-pub(super) enum BoardCall {
-    /// What `/page/board` returns.
-    OwnStatus,
-    /// A `RelayRequest` as JSON text. The response is a `RelayResponse`.
-    Maintenance(String),
-    /// The board's `AnonymousClients`.
-    AnonymousClients,
-}
+/// The response is what `/page/board` returns.
+pub(super) const STATUS: &str = "status";
+/// The request is a `RelayRequest` as JSON text, and the response is a `RelayResponse`.
+pub(super) const MAINTENANCE: &str = "maintenance";
+/// The response is the board's `AnonymousClients`.
+pub(super) const ANONYMOUS_CLIENTS: &str = "anonymous-clients";
 
 /// An `ApiError` of another board.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
@@ -85,14 +81,30 @@ impl From<CallFailure> for ApiError {
 pub(super) async fn send(
     member: &Member,
     target: NodeId,
-    call: &impl Serialize,
+    topic: &str,
+    request: impl Serialize,
     timeout: Duration,
 ) -> Result<Value, CallFailure> {
-    let body = serde_json::to_string(call).expect("a request has only text and numbers");
-    let response = member.board_calls().call(target, body, timeout).await?;
-
-    let result: Result<Value, RemoteError> = serde_json::from_str(&response)?;
+    let result: Result<Value, RemoteError> =
+        member.board_calls().call_topic(target, topic, request, timeout).await?;
     Ok(result?)
+}
+
+/// Serves a topic for as long as `api` exists. The handler must be safe to repeat.
+pub fn serve_topic<Request: DeserializeOwned + 'static>(
+    api: &Rc<Api>,
+    topic: &'static str,
+    handler: impl AsyncFn(&Api, Request) -> ApiResult<Value> + Copy + 'static,
+) {
+    let weak_api = Rc::downgrade(api);
+    api.member.board_calls().serve_topic(topic, move |request| {
+        let api = weak_api.upgrade();
+        async move {
+            let api = api?;
+            let result = handler(&api, request).await;
+            Some(result.map_err(|error| RemoteError::from(api.explain(error))))
+        }
+    });
 }
 
 /// The error for a request that this version does not know.

@@ -6,14 +6,13 @@ use std::any::Any;
 use std::rc::Rc;
 
 use futures_lite::future::ready;
-use serde_json::Value;
 use solder_base::signal::Boxed;
 use solder_cluster::access::RunningCommand;
 use solder_http::{Closed, Exchange};
 
 use crate::auth::Caller;
 use crate::codec::prometheus::MetricsWriter;
-use crate::codec::{ApiResult, text};
+use crate::codec::text;
 use crate::status::StatusPart;
 use crate::{AnonymousClients, Api, ExtensionRoute, KeyRules};
 
@@ -34,13 +33,8 @@ pub trait Extension: Any {
         Box::pin(text::not_found(exchange))
     }
 
-    /// Serves another board's request, unless its JSON is not one of this extension's. See
-    /// [`get_from_board`](crate::peers::get_from_board).
-    ///
-    /// A new call is a topic instead (`board_calls` in `solder_cluster`).
-    fn serve_board_call<'a>(&self, _: &'a Api, _body: &str) -> Option<Boxed<'a, ApiResult<Value>>> {
-        None
-    }
+    /// Starts serving the other boards' requests, with [`serve_topic`](crate::serve_topic).
+    fn serve_topics(&self, _: &Rc<Api>) {}
 
     /// Returns the rules for the extension's keys. At most one extension may have such rules.
     fn key_rules(&self) -> Option<Rc<dyn KeyRules>> {

@@ -73,6 +73,7 @@ use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
 
 use self::auth::{Caller, PasswordChecker, Principal, reject_access_token, send_unauthorized};
 pub use self::board_call_handlers::serve_board_calls;
+pub use self::board_calls::serve_topic;
 use self::calls::{CallCounters, HashCache, RenewalBudget, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls, watches_max};
 use self::codec::{ApiError, ApiResult, Code, send_error, text};

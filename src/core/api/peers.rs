@@ -22,7 +22,7 @@ use solder_cluster::access::AccessUrl;
 use solder_cluster::member::{CheckMode, Member, MemberInfo, VoterCheck};
 use solder_replica::BoardCallError;
 
-use super::board_calls::{self, BoardCall, CallFailure};
+use super::board_calls::{self, CallFailure, STATUS};
 use super::codec::status;
 use super::status::BoardReport;
 
@@ -132,7 +132,7 @@ impl BoardPoller {
 
         let timeout = member.call_timeouts().quorum;
         let poll = async |info: &MemberInfo| {
-            let call = board_calls::send(member, info.id, &BoardCall::OwnStatus, timeout);
+            let call = board_calls::send(member, info.id, STATUS, (), timeout);
             let result = match call.await {
                 Ok(json) => Ok(Rc::new(BoardReport::from_json(&json))),
                 Err(CallFailure::Undelivered(BoardCallError::Timeout)) => Err(PollError::Timeout),
@@ -188,18 +188,20 @@ async fn known_members(member: &Member) -> Result<Vec<MemberInfo>, Error> {
     member.membership().list(linearizable).await
 }
 
-/// Sends `call` to one board.
+/// Sends a request to one board, which handles it in [`serve_topic`](crate::serve_topic).
 pub async fn get_from_board(
     member: &Member,
     board: &str,
-    call: &impl serde::Serialize,
+    topic: &str,
+    request: impl serde::Serialize,
 ) -> Result<Value, BoardRequestError> {
     let members = known_members(member).await?;
     let Some(info) = members.into_iter().find(|info| info.name == board) else {
         return Err(BoardRequestError::UnknownBoard { board: board.to_owned() });
     };
 
-    let response = board_calls::send(member, info.id, call, member.call_timeouts().query).await;
+    let timeout = member.call_timeouts().query;
+    let response = board_calls::send(member, info.id, topic, request, timeout).await;
     response.map_err(|source| BoardRequestError::Call { board: board.to_owned(), source })
 }
 

@@ -15,10 +15,9 @@ use solder_api::status::StatusPart;
 use solder_api::{Extension, KeyRules};
 #[cfg(feature = "gpio")]
 use {
-    serde_json::Value,
     solder_api::auth::Caller,
     solder_api::codec::prometheus::MetricsWriter,
-    solder_api::codec::{ApiResult, query, text},
+    solder_api::codec::{query, text},
     solder_api::{Api, Credentials, ExtensionRoute, strip_segment},
     solder_base::signal::Boxed,
     solder_device_runtime::View,
@@ -83,12 +82,8 @@ impl Extension for DeviceApi {
     }
 
     #[cfg(feature = "gpio")]
-    fn serve_board_call<'a>(
-        &self,
-        api: &'a Api,
-        body: &str,
-    ) -> Option<Boxed<'a, ApiResult<Value>>> {
-        routes::serve_board_call(api, body)
+    fn serve_topics(&self, api: &Rc<Api>) {
+        routes::serve_history_topic(api);
     }
 
     #[cfg(feature = "gpio")]

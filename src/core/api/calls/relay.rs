@@ -1,5 +1,5 @@
 //! The RPC that runs a maintenance request on another member. The member that receives the RPC
-//! authorizes it and sends it on as a `BoardCall`. The other member runs it in `serve_relayed`.
+//! authorizes it and sends it on as a topic. The other member runs it in `serve_relayed`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use solder_base::types::{Error, NodeId};
 use solder_client::rpc::{self, RelayAction, RelayRequest, RelayResponse, v3_6};
 
 use super::{Api, ApiError, ApiResult, Caller, HandlerError, HandlerResult, Needs, UnaryHandler};
-use crate::board_calls::{self, BoardCall};
+use crate::board_calls::{self, MAINTENANCE};
 use crate::codec::text::bad_request;
 
 /// etcdctl's default timeout for a command.
@@ -40,10 +40,10 @@ impl UnaryHandler for RelayRequest {
             0 => DEFAULT_TIMEOUT,
             timeout_ms => Duration::from_millis(timeout_ms.into()),
         };
-        let call = BoardCall::Maintenance(String::from_utf8_lossy(&rpc::encode(&self)).into());
+        let request = String::from_utf8_lossy(&rpc::encode(&self)).into_owned();
 
-        let json =
-            board_calls::send(&api.member, target, &call, timeout).await.map_err(ApiError::from)?;
+        let call = board_calls::send(&api.member, target, MAINTENANCE, request, timeout);
+        let json = call.await.map_err(ApiError::from)?;
         let mut response: RelayResponse =
             rpc::decode(json.to_string().as_bytes()).map_err(ApiError::unknown)?;
 

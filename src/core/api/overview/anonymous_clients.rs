@@ -20,7 +20,7 @@ use solder_http::{Exchange, Requester};
 
 use crate::Api;
 use crate::auth::{Caller, authorization};
-use crate::board_calls::{self, BoardCall};
+use crate::board_calls::{self, ANONYMOUS_CLIENTS};
 use crate::codec::HandlerResult;
 use crate::codec::text::send_json;
 use crate::routes::{Credentials, Route};
@@ -86,7 +86,7 @@ pub(crate) async fn send_all(
 
     let mut boards = join_all(others.map(async |info| {
         let response =
-            board_calls::send(&api.member, info.id, &BoardCall::AnonymousClients, TIMEOUT).await;
+            board_calls::send(&api.member, info.id, ANONYMOUS_CLIENTS, (), TIMEOUT).await;
         let parsed = response.and_then(|json| Ok(serde_json::from_value(json)?));
         parsed.unwrap_or_else(|error| AnonymousClients {
             board: info.name.clone(),

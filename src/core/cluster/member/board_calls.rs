@@ -1,4 +1,4 @@
-//! Carries requests between the API servers of two boards over the peer connections. That works
+//! Carries requests between two boards over the peer connections. That works
 //! even if the boards serve clients only on loopback.
 //!
 //! Most pairs of boards have no connection, but the leader has one to every member. So the leader
@@ -8,14 +8,15 @@
 //! This module does not interpret requests. The sender checks its client's permissions, and the
 //! target trusts the sender as it trusts every member.
 //!
-//! Any part of a board can serve a *topic*. Every new call between members is a topic, because a
-//! member that does not know it responds with `BoardCallError::Unsupported`.
+//! Each request belongs to a *topic*, which any part of a board can serve. A new topic needs no
+//! change to the protocol, because a member that does not know it responds with
+//! `BoardCallError::Unsupported`.
 //!
 //! ```text
 //!   {"topic":"reports","request":...}  -->  {"response":...}
 //! ```
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,7 @@ use solder_base::signal::{Job, returning, within};
 use solder_base::types::NodeId;
 use solder_replica::{BoardCallError, PeerRequest, PeerResponse};
 
-use super::Member;
+use super::{Member, previous_version};
 use crate::engine::Engine;
 
 /// How often a waiting request checks its connection.
@@ -36,18 +37,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 type CallResult = Result<String, BoardCallError>;
 
-/// Returns the future that serves a request, or `None` once the API server has stopped.
-type Handler = Box<dyn Fn(String) -> Option<Job<String>>>;
-
-/// Like `Handler`, for a topic. It also returns `None` for an invalid request.
-type TopicHandler = Box<dyn Fn(Value) -> Option<Job<Option<String>>>>;
+/// Returns the future that serves a request, or `None` for an invalid request.
+type TopicHandler = Box<dyn Fn(Value) -> Option<Job<Option<Value>>>>;
 
 /// The functions that serve the other boards' requests.
 #[derive(Default)]
 pub(super) struct BoardCallHandler {
-    /// Set once the API server has started.
-    api: RefCell<Option<Handler>>,
     topics: RefCell<BTreeMap<&'static str, TopicHandler>>,
+    has_started: Cell<bool>,
 }
 
 #[derive(Deserialize)]
@@ -61,16 +58,17 @@ struct TopicResponse<T> {
     response: T,
 }
 
-/// Requests to the API servers of other boards.
+/// Requests to other boards.
 #[derive(Clone, Copy)]
 pub struct BoardCallHandle<'a> {
     pub(super) member: &'a Member,
 }
 
 impl BoardCallHandle<'_> {
-    /// Serves the other boards' requests with `handler`, which must not own a `Member`.
-    pub fn set_handler(self, handler: impl Fn(String) -> Option<Job<String>> + 'static) {
-        self.member.modules.board_calls.api.replace(Some(Box::new(handler)));
+    /// Records that the server has started. Until then, an unknown topic may still be added, so it
+    /// gets `BoardCallError::NotServing`.
+    pub fn mark_started(self) {
+        self.member.modules.board_calls.has_started.set(true);
     }
 
     /// Serves a topic with `handler`, which must not own a `Member`. It returns `None` if it cannot
@@ -86,15 +84,13 @@ impl BoardCallHandle<'_> {
     {
         let serve: TopicHandler = Box::new(move |request| {
             let pending = handler(serde_json::from_value(request).ok()?);
-            Some(Box::pin(async move {
-                let response = pending.await?;
-                Some(json!({ "response": response }).to_string())
-            }))
+            Some(Box::pin(async move { Some(json!(pending.await?)) }))
         });
         self.member.modules.board_calls.topics.borrow_mut().insert(topic, serve);
     }
 
-    /// Like `call`, for a topic.
+    /// Sends a request to a member, which may be this board, and returns its response. The request
+    /// must be safe to repeat.
     pub async fn call_topic<Response: DeserializeOwned>(
         self,
         target: NodeId,
@@ -102,16 +98,23 @@ impl BoardCallHandle<'_> {
         request: impl Serialize,
         timeout: Duration,
     ) -> Result<Response, BoardCallError> {
+        let request = json!(request);
         let body = json!({ "topic": topic, "request": request }).to_string();
-        match serde_json::from_str(&self.call(target, body, timeout).await?) {
+        let mut result = self.call(target, body, timeout).await;
+
+        if result == Err(BoardCallError::Unsupported)
+            && let Some(body) = previous_version::encode_request(topic, request)
+        {
+            result = self.call(target, body, timeout).await.map(previous_version::wrap_response);
+        }
+
+        match serde_json::from_str(&result?) {
             Ok(TopicResponse { response }) => Ok(response),
             Err(_) => Err(BoardCallError::Unsupported),
         }
     }
 
-    /// Sends a request to a member, which may be this board, and returns its response. The request
-    /// must be safe to repeat.
-    pub async fn call(self, target: NodeId, body: String, timeout: Duration) -> CallResult {
+    async fn call(self, target: NodeId, body: String, timeout: Duration) -> CallResult {
         let engine = &self.member.engine;
         let started = Instant::now();
         let remaining = || timeout.saturating_sub(started.elapsed());
@@ -161,14 +164,24 @@ impl BoardCallHandle<'_> {
     }
 
     async fn serve(self, body: String) -> CallResult {
-        let handlers = &self.member.modules.board_calls;
         if let Ok(TopicRequest { topic, request }) = serde_json::from_str(&body) {
-            let job = handlers.topics.borrow().get(&*topic).and_then(|handler| handler(request));
-            return job.ok_or(BoardCallError::Unsupported)?.await.ok_or(BoardCallError::NotServing);
+            let response = self.respond(&topic, request).await?;
+            return Ok(json!({ "response": response }).to_string());
         }
 
-        let job = handlers.api.borrow().as_ref().and_then(|handler| handler(body));
-        Ok(job.ok_or(BoardCallError::NotServing)?.await)
+        let (topic, request) =
+            previous_version::decode_request(&body).ok_or(BoardCallError::Unsupported)?;
+        Ok(self.respond(topic, request).await?.to_string())
+    }
+
+    async fn respond(self, topic: &str, request: Value) -> Result<Value, BoardCallError> {
+        let handlers = &self.member.modules.board_calls;
+        let job = match handlers.topics.borrow().get(topic) {
+            Some(handler) => handler(request).ok_or(BoardCallError::Unsupported)?,
+            None if handlers.has_started.get() => return Err(BoardCallError::Unsupported),
+            None => return Err(BoardCallError::NotServing),
+        };
+        job.await.ok_or(BoardCallError::NotServing)
     }
 }
 

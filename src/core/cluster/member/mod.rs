@@ -27,6 +27,7 @@ mod leases;
 mod local_reads;
 mod maintenance;
 mod own_lease;
+mod previous_version;
 mod quota_recovery;
 mod role_times;
 mod running;

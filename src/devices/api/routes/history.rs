@@ -10,11 +10,13 @@
 //! its interval. A change has the new state and its cause.
 //!
 //! `events` lists the changes together with the holds. Each event is an object with `at_s`
-//! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`. A working
-//! sensor also has `running`, the measurement of the interval that has not ended yet.
+//! and the fields of [`StateChange`]. A working sensor also has `running`,
+//! the measurement of the interval that has not ended yet.
 //!
 //! With `&shown`, each event also has a [`ShownCause`] in `cause`, and its state in `rounded`. Each
 //! measurement ends with a list of its three values, rounded.
+
+use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -22,8 +24,7 @@ use solder_api::codec::query;
 use solder_api::codec::text::send_json;
 use solder_api::lists::List;
 use solder_api::overview::check_origin;
-use solder_api::peers;
-use solder_base::signal::Boxed;
+use solder_api::{peers, serve_topic};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_device_logic::controller::ShownCause;
@@ -39,24 +40,20 @@ const HOURS_MAX: u32 = 24 * 8;
 
 const SECONDS_PER_HOUR: i64 = 60 * 60;
 
-/// A request to another board. Boards of different versions exchange these names.
+/// The response is what `/page/past` returns for one of the board's own devices.
+const TOPIC: &str = "device-history";
+
 #[derive(Serialize, Deserialize)]
-enum BoardCall {
-    /// What `/page/past` returns for one of the board's own devices.
-    DeviceHistory {
-        name: String,
-        hours: u32,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        since_s: Option<u32>,
-    },
+struct HistoryRequest {
+    name: String,
+    hours: u32,
+    since_s: Option<u32>,
 }
 
-pub(crate) fn serve_board_call<'a>(
-    api: &'a Api,
-    body: &str,
-) -> Option<Boxed<'a, ApiResult<Value>>> {
-    let BoardCall::DeviceHistory { name, hours, since_s } = serde_json::from_str(body).ok()?;
-    Some(Box::pin(async move { own_history(api, &name, hours, since_s).await }))
+pub(crate) fn serve_history_topic(api: &Rc<Api>) {
+    serve_topic(api, TOPIC, async |api, request: HistoryRequest| {
+        own_history(api, &request.name, request.hours, request.since_s).await
+    });
 }
 
 pub(crate) async fn handle_history(
@@ -108,7 +105,6 @@ pub(crate) async fn handle_history(
     send_json(exchange, complete(forward(api, &device, hours, since_s).await?).await?).await
 }
 
-/// This board adds the fields, because the device's board may run an older version.
 async fn add_shown_fields(api: &Api, device: &DeviceName, history: &mut Value) -> ApiResult {
     let registry = Box::pin(view(api)?.read_device(device)).await?;
     let state = registry.state(device).unwrap_or_default();
@@ -155,8 +151,8 @@ async fn forward(
     hours: u32,
     since_s: Option<u32>,
 ) -> ApiResult<Value> {
-    let call = BoardCall::DeviceHistory { name: device.name.clone(), hours, since_s };
-    let response = peers::get_from_board(&api.member, &device.board, &call).await;
+    let request = HistoryRequest { name: device.name.clone(), hours, since_s };
+    let response = peers::get_from_board(&api.member, &device.board, TOPIC, request).await;
     response.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))
 }
 

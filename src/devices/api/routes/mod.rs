@@ -53,7 +53,7 @@ use solder_http::Exchange;
 
 pub(super) use self::alert_switches::watch_alert_switches;
 pub use self::conditions::device_status;
-pub(super) use self::history::{handle_history, serve_board_call};
+pub(super) use self::history::{handle_history, serve_history_topic};
 pub(super) use self::metrics::write_metrics;
 pub(super) use self::raw_commands::{execute_if_cut_off, propose_commands};
 pub(super) use self::rest::handle;
