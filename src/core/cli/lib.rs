@@ -56,8 +56,7 @@ pub use self::commands::server::crash;
 use self::commands::server::flags::ServerFlags;
 pub use self::commands::server::flags::sections;
 use self::commands::server::{
-    as_etcd, check_config, check_downgrade, copy_config, purge_warning, reload, serve,
-    upgrade_lock, wal,
+    as_etcd, check_config, copy_config, purge_warning, reload, serve, upgrade_lock, wal,
 };
 pub use self::extension::{Action, Commands, NamedList, Outline, Tip};
 pub use self::output::Output;
@@ -168,11 +167,6 @@ enum Command {
     /// If you pass flags or environment variables, the command checks the settings that 'solder
     /// serve' would use, instead of those of the systemd service.
     CheckConfig(check_config::CheckConfigArgs),
-    /// Show which version this board's data needs
-    ///
-    /// Also prints the steps to go back to an older version. The server may be running or stopped.
-    /// The Debian package refuses a downgrade that fails this check.
-    CheckDowngrade(check_downgrade::CheckDowngradeArgs),
     /// Apply the edited config files to the running service
     ///
     /// Does the same as 'systemctl reload solder', and prints what has changed or why the reload
@@ -317,7 +311,6 @@ fn run(command: Command, dialect: Dialect, context: Context) -> CliResult {
         Command::Logout(logout_args) => login::logout(logout_args, &context.globals, printer),
         Command::Reload => reload::run(context.globals, printer),
         Command::CopyConfig(args) => copy_config::run(&args, printer).map_err(CliError::daemon),
-        Command::CheckDowngrade(args) => check_downgrade::run(&args, printer),
         Command::CheckConfig(args) => {
             check_config::run(args, dialect, printer).map_err(CliError::daemon)
         }

@@ -25,7 +25,6 @@ const LOCAL_COMMANDS: &[&str] = &[
     "login",
     "logout",
     "check-config",
-    "check-downgrade",
     "reload",
     "copy-config",
     "wal",

@@ -9,7 +9,6 @@ mod arguments;
 mod backup;
 mod check_config;
 mod check_config_files;
-mod check_downgrade;
 mod check_perf;
 mod disk_space;
 mod disk_wear;

@@ -17,7 +17,7 @@ pub(crate) fn unsupported_command(name: &str) -> Option<&'static str> {
             "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after \
              an interruption"
         }
-        "downgrade" => "To see how to go back to an older version, run `solder check-downgrade`",
+        "downgrade" => "To downgrade Solder, follow \"Go back\" in the manual's page on upgrading",
         _ => return None,
     })
 }

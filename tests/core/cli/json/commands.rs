@@ -113,7 +113,6 @@ const ADMIN_STEPS: &[Step] = &[
     Local("version"),
     Local("man pages"),
     Local("check-config"),
-    Local("check-downgrade --data-dir ."),
     Client("check perf"),
     Client("endpoint health"),
     Client("endpoint status"),

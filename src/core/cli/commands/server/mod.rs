@@ -2,7 +2,6 @@
 
 pub(crate) mod as_etcd;
 pub(crate) mod check_config;
-pub(crate) mod check_downgrade;
 pub(crate) mod copy_config;
 pub mod crash;
 pub(crate) mod flags;

@@ -18,10 +18,7 @@ const COMMON_COMMANDS: &[NamedList] = &[
 
 /// The commands in `solder help --all`.
 const ALL_COMMANDS: &[NamedList] = &[
-    (
-        "Run a board",
-        &["status", "serve", "join", "check-config", "check-downgrade", "reload", "discovery"],
-    ),
+    ("Run a board", &["status", "serve", "join", "check-config", "reload", "discovery"]),
     ("Devices and services", &[]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
     ("Built on keys", &["lock", "elect"]),

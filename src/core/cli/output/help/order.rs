@@ -5,7 +5,7 @@
 
 /// The list in `solder(1)` and in `etcdctl --help`.
 pub(crate) const CONTENTS: Order = Order(
-    "serve join backup restore recover export import login logout check-config check-downgrade \
+    "serve join backup restore recover export import login logout check-config \
     reload copy-config run-device fail-safe singleton upgrade-lock purge-warning demo discovery \
     wal status get put del ls txn watch lease lock elect queue render mirror compaction defrag \
     endpoint check alarm member cluster invite access auth user role gpio service move-leader \
@@ -15,7 +15,7 @@ pub(crate) const CONTENTS: Order = Order(
 /// The examples in `solder(1)`.
 pub(super) const EXAMPLES: Order = Order(
     "status serve join backup restore recover check-config discovery demo gpio service run-device \
-    check-downgrade reload copy-config singleton upgrade-lock purge-warning fail-safe get put \
+    reload copy-config singleton upgrade-lock purge-warning fail-safe get put \
     del ls export import txn check watch lease lock elect render queue mirror invite member \
     endpoint cluster alarm move-leader access login logout auth user role compaction defrag \
     snapshot wal version completion man",
@@ -23,7 +23,7 @@ pub(super) const EXAMPLES: Order = Order(
 
 /// The end of the list in completion scripts and usage errors, which otherwise follow `CONTENTS`.
 pub(crate) const COMPLETED_LAST: Order = Order(
-    "serve join restore recover login logout check-config check-downgrade reload copy-config \
+    "serve join restore recover login logout check-config reload copy-config \
     singleton demo wal completion man run-device fail-safe discovery gpio",
 );
 
