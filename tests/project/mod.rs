@@ -13,3 +13,4 @@ mod packages;
 // The reference describes the default build, which has the commands and settings for devices.
 #[cfg(feature = "gpio")]
 mod reference;
+mod versions;

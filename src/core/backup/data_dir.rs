@@ -66,7 +66,7 @@ pub fn replace(
     let dir = resolve(dir, owner).map_err(|error| CliError::file(dir, &error))?;
     let failed = |error: io::Error| CliError::file(&dir, &error);
     let swap = lock(&dir).map_err(failed)?;
-    // Older versions leave a scratch directory that only root can delete.
+    // A leftover scratch directory may belong to root.
     swap.remove_scratch().map_err(failed)?;
 
     let _owner = write_as_owner(&dir).map_err(failed)?;

@@ -19,7 +19,7 @@ use crate::error::ConfigError;
 use crate::reader::SettingsReader;
 
 /// The largest `--auth-token-ttl`. A longer lifetime would give no protection against a leaked
-/// token. A longer `ttl=` only causes a warning, because etcd and older versions accept it.
+/// token. A longer `ttl=` only causes a warning, because etcd accepts it.
 const TTL_S_MAX: i64 = 30 * 86_400;
 
 /// etcd's default for `ttl=`.

@@ -99,7 +99,7 @@ fn advertise_client_urls(reader: &mut SettingsReader<'_>) -> Result<Vec<String>,
         listen.retain(|url| !url.is_local());
     }
 
-    // Older versions of `solder endpoint --cluster` fail if a member advertises a unix socket.
+    // Clients on other machines cannot use a unix socket, and may fail if a member advertises one.
     let is_tcp = |url: &ClientUrl| matches!(url, ClientUrl::Tcp(_));
     if listen.iter().any(is_tcp) {
         listen.retain(is_tcp);
@@ -132,7 +132,7 @@ fn is_valid_origin(origin: &str) -> bool {
 }
 
 /// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not
-/// errors, because version 0.1 accepted them.
+/// errors, because etcd accepts them.
 fn warn_about_patterns(reader: &mut SettingsReader<'_>) {
     for key in ["cors", "host-whitelist"] {
         let location = reader.location(key);

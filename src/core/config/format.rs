@@ -5,8 +5,8 @@
 //!    both formats.
 //! 3. If the result is unusable and the file starts like YAML, the YAML parser reads the file.
 //!
-//! Step 2 comes before step 3 because the two disagree about some files that older versions accept.
-//! For example, `data-dir: /data ; on USB` must keep naming `/data`.
+//! Step 2 comes before step 3 because the two disagree about some files that are in use. For
+//! example, `data-dir: /data ; on USB` must keep naming `/data`.
 
 use crate::file::{FileEntry, FileError};
 use crate::pieces::parse_toml;

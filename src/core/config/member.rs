@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::error::{ConfigError, ValueError};
 use crate::reader::SettingsReader;
-use crate::{Dialect, compat};
+use crate::{Dialect, migrate};
 
 /// etcd's default.
 pub(crate) const DEFAULT_NAME: &str = "default";
@@ -49,7 +49,7 @@ pub(crate) fn validate_name(name: &str) -> Result<String, ValueError> {
     }
 }
 
-/// Returns the configured data directory, unless an older version has put the data elsewhere.
+/// Returns the configured data directory, unless `migrate` finds the data elsewhere.
 pub(crate) fn data_dir(
     reader: &mut SettingsReader<'_>,
     name: &str,
@@ -62,7 +62,7 @@ pub(crate) fn data_dir(
         default_data_dir(reader, name)
     };
 
-    let legacy = compat::legacy_dir(reader, name, &configured);
+    let legacy = migrate::legacy_dir(reader, name, &configured);
     Ok(legacy.unwrap_or(configured))
 }
 
@@ -75,8 +75,8 @@ fn explicit_data_dir(reader: &mut SettingsReader<'_>) -> Result<PathBuf, ConfigE
     let literal = reader.host.current_dir.join(&text);
     let path = match reader.host.resolve_path(&text) {
         Ok(path) => path,
-        // Version 0.1 did not expand `~`, so a store may exist at the literal path.
-        Err(_) if compat::has_data(&literal) => literal,
+        // A store may exist at the literal path (see `migrate`).
+        Err(_) if migrate::has_data(&literal) => literal,
         Err(error) => return Err(reader.error("data-dir", error)),
     };
 
@@ -99,8 +99,7 @@ fn default_data_dir(reader: &mut SettingsReader<'_>, name: &str) -> PathBuf {
         return path.to_owned();
     }
 
-    // Do not use the host name here: version 0.1 named the default directory after etcd's default
-    // name.
+    // Do not use the host name here: existing directories are named after etcd's default name.
     let name = if reader.is_explicit("name") { name } else { DEFAULT_NAME };
     let path = host.current_dir.join(reader.raw.default_data_dir(name));
     reader.record_derived("data-dir", path.display().to_string(), "default");

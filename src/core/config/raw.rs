@@ -11,8 +11,8 @@ use crate::file::{FileEntry, FileError, LineError, Table, TableKind};
 use crate::sources::ConfigFile;
 use crate::suggest::Hint;
 use crate::{
-    Dialect, Flags, HostInfo, Key, Origin, Profile, Sections, compat, core_only, definitions,
-    drop_ins, variables,
+    Dialect, Flags, HostInfo, Key, Origin, Profile, Sections, core_only, definitions, drop_ins,
+    migrate, variables,
 };
 
 /// The defaults that differ for a standalone discovery service. It serves other boards, has no
@@ -146,7 +146,7 @@ impl RawSettings {
                 return Err(LineError::NestedConfigFile.at(line));
             }
 
-            let has_no_value = is_null && !compat::is_literal_null(key, &text, host);
+            let has_no_value = is_null && !migrate::is_literal_null(key, &text, host);
             if has_no_value || is_unset(key, &text, self.dialect) {
                 continue;
             }

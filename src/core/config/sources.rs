@@ -28,7 +28,7 @@ use crate::{
 pub const JOIN_KEYS: [&str; 3] = ["discovery", "replace", "force-new-cluster"];
 
 /// Everything that a server was configured with. The serialized form must stay compatible: after an
-/// upgrade, the new version reads what the old version has written.
+/// upgrade, Solder reads what it has written before.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sources {
     #[serde(default)]

@@ -15,7 +15,7 @@
 //! - `link` has the long-lived connections: dialling, queues and sessions.
 //! - `tls` stores keys and certificates, verifies certificates, and runs handshakes on a dedicated
 //!   thread.
-//! - `protocol` has the wire format of greetings and frames, the limits, and the support for older
+//! - `protocol` has the wire format of greetings and frames, the limits, and the protocol
 //!   versions. It uses no sockets.
 //!
 //! A layer imports only those below it: see `tests/project/layers.rs`.

@@ -155,8 +155,8 @@ pub enum RejectReason {
     MembershipBusy,
     LastVoter,
     NoSpace,
-    /// This variant and the following ones come from the member table, not from Raft. Only versions
-    /// with feature level 2 or higher know them.
+    /// This variant and the following ones come from the member table, not from Raft. They need
+    /// feature level 2.
     NameTaken,
     PeerUrlExists,
     TooManyLearners,

@@ -26,8 +26,7 @@
 //!
 //! Rules:
 //! 1. A batch occupies whole blocks and is never rewritten once synced, so a torn block cannot
-//!    damage earlier data. (Version 0.1 wrote an unsynced commit mark where the next batch would
-//!    go: see `Wal::write_unsynced_mark`.)
+//!    damage earlier data. `log::migrate` describes the one exception that a reader may meet.
 //! 2. Batch n+1 is only written after batch n is synced. Any batch after a damaged batch therefore
 //!    proves that the damaged batch was durable.
 //! 3. A segment's header is stored twice, and is durable before the segment's first batch is

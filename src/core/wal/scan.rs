@@ -265,8 +265,8 @@ impl<'a> SegmentCursor<'a> {
     /// Returns whether `next` starts with the batch that follows the cursor.
     fn continues_in(&self, next: &Segment) -> bool {
         let first_batch = next.header.first_batch;
-        // Version 0.1's unsynced commit mark shares its number with the next batch, which went to
-        // the next segment.
+        // An unsynced commit mark (see `log::migrate`) shares its number with the next batch, which
+        // went to the next segment.
         let replaces_mark = self.follows_mark && first_batch.checked_add(1) == Some(self.number);
         first_batch == self.number || replaces_mark
     }

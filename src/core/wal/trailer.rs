@@ -6,8 +6,8 @@
 //!                    | CRC     |
 //! ```
 //!
-//! The trailer lies in the batch's padding. It costs no extra block, and versions before 0.4 ignore
-//! it. It is optional: those versions write none, and it is left out if the padding is too short.
+//! The trailer lies in the batch's padding. It costs no extra block. It is optional, and is left
+//! out if the padding is too short.
 //!
 //! The CRC starts from the segment's seed. It also covers the batch's number and the CRC of its
 //! payload, so a stale trailer cannot pass as current.

@@ -165,7 +165,7 @@ fn read_intact(dir: &Path, file: &Path) -> CliResult<Option<String>> {
 /// Writes the `saved` copy of a file. If it has an entry for each device, the board's own entries
 /// stay, because they are newer.
 fn merge_file(file: &CheckedFile, saved: &str) -> Result<(), FileError> {
-    // Older versions back up damaged files too.
+    // A backup may contain damaged files.
     let Ok(saved) = file.decode(saved.as_bytes()) else { return Ok(()) };
     let Ok(mut entries) = serde_json::from_str::<Map<String, Value>>(&saved) else {
         return file.write(&saved);

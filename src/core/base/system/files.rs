@@ -18,9 +18,8 @@ const GROUP_AND_OTHERS: u32 = 0o077;
 /// An attempt to lock a temporary file fails only because another writer has finished with it.
 const LOCK_ATTEMPTS_MAX: usize = 1000;
 
-/// Removes other users' permissions from a file or directory that a version before 0.1 left
-/// readable. Failure is only logged: another user may own the path, or the file system may have no
-/// permissions.
+/// Removes other users' permissions from a file or directory that they can read. Failure is only
+/// logged: another user may own the path, or the file system may have no permissions.
 pub fn restrict_to_owner(path: &Path) {
     let Ok(metadata) = fs::metadata(path) else { return };
     let mode = metadata.permissions().mode();

@@ -29,8 +29,8 @@ pub const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOC
 /// have chosen it, so the server must not take it for the request of a local command.
 pub const HEALTH_CHECK_HEADER: &str = "Solder-Health-Check";
 
-/// Starts systemd's status text for a board that is waiting for its operator. Released versions
-/// match this text.
+/// Starts systemd's status text for a board that is waiting for its operator. `solder join` and the
+/// package's scripts match this text.
 pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 
 /// The same for a board that has let the boot continue, but does not serve yet.

@@ -116,9 +116,8 @@ impl ClusterRow {
 impl Timeouts {
     /// Returns the heartbeat interval and election timeout as they are encoded.
     ///
-    /// Older versions could not decode a third field, so automatic timeouts are marked by storing
-    /// 1 ms less than ten heartbeats. Those versions round up to whole heartbeats, and so run with
-    /// the same timeouts.
+    /// The encoding has no third field, so automatic timeouts are marked by storing 1 ms less than
+    /// ten heartbeats.
     pub fn to_stored(self) -> (u32, u32) {
         let election_ms = match ms_below_automatic(self.heartbeat_ms, self.election_ms) {
             Some(0) if self.is_automatic => self.election_ms.saturating_sub(1),
@@ -202,7 +201,7 @@ mod tests {
         assert_eq!(Timeouts::from_stored((0, 0)), Timeouts::default());
     }
 
-    /// Older members copy the numbers from a command to the row, and all stores must stay equal.
+    /// A row must get exactly its command's numbers, because all stores must stay equal.
     #[test]
     fn stored_timeouts_survive_decoding() {
         for heartbeat_ms in [0, 1, 10, u32::MAX / 10, u32::MAX / 10 + 1, u32::MAX] {

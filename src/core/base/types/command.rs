@@ -22,8 +22,8 @@
 //! | version | postcard(Command) | postcard(u64) |     version = 2
 //! ```
 //!
-//! A transaction with more than 128 operations needs level 5. Older versions would reject it and
-//! continue with different data, so it has a format that makes them stop.
+//! A transaction with more than 128 operations needs level 5. A member with a lower level would
+//! reject it and continue with different data, so it has a format that makes such a member stop.
 //!
 //! ```text
 //! | 0       | 1 ..              | .. end                |

@@ -102,9 +102,9 @@ impl TxnRequest {
         own + nested.max().unwrap_or(0)
     }
 
-    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that
-    /// run version 0.1 apply them despite a `NoSpace` alarm, so all members must. They are rejected
-    /// before they are proposed instead, using `has_put`.
+    /// Returns whether either branch directly contains a put. Nested puts are ignored: a log entry
+    /// applies them despite a `NoSpace` alarm, and a stored entry must keep its result. They are
+    /// rejected before they are proposed instead, using `has_put`.
     pub fn has_top_level_put(&self) -> bool {
         self.ops().any(|op| matches!(op, TxnOp::Put(_)))
     }

@@ -106,8 +106,7 @@ impl RoleChange {
         encode(ROLE_CHANGE_V1, self)
     }
 
-    /// Returns `None` for invalid bytes, which includes anything that versions before 0.1 wrote
-    /// here.
+    /// Returns `None` for invalid bytes.
     pub fn decode(bytes: &[u8]) -> Option<RoleChange> {
         let fields = bytes.strip_prefix(&[ROLE_CHANGE_V1])?;
         decode(fields).ok()

@@ -21,14 +21,14 @@ table! {
     USERS_ROW = NodeId(u64::MAX);
     /// The cluster's founder and ancestors.
     IDENTITY_ROW = NodeId(u64::MAX - 1);
-    /// The hash of the discovery token that has founded the cluster. Snapshots of versions before
-    /// 0.6 also have the omitted tokens under this ID.
+    /// The hash of the discovery token that has founded the cluster. A snapshot may also have its
+    /// omitted tokens under this ID.
     FOUNDING_TOKEN_ROW = NodeId(u64::MAX - 2);
     /// The names of the access tokens that a snapshot omits. This row never reaches a store.
     OMITTED_TOKENS_ROW = NodeId(u64::MAX - 3);
 }
 
-/// The first byte of each row that older versions must skip. No member's row starts with it.
+/// The first byte of each row that the member table skips. No member's row starts with it.
 pub const ROW_TAG: u8 = 0xff;
 
 // The prefixes of private keys. Each starts with `PRIVATE_PREFIX`.
@@ -63,7 +63,7 @@ pub const TASK_ERRORS_PREFIX: &str = "solder/trouble/";
 pub const BOARD_PREFIX: &str = "~";
 
 // The other names under `ACCESS_PREFIX`. Every member keeps those keys in memory, and sees their
-// changes immediately. Older versions skip the names that they do not know.
+// changes immediately. A member skips the names that it does not know.
 table! {
     ACCESS_NAMES: &str;
     /// The secret of a browser that uses the token whose name follows.

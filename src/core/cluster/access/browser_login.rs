@@ -10,8 +10,8 @@
 //!   /_solder/access/~browser.phone      the hash of the secret
 //! ```
 //!
-//! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts
-//! with `~`, unless a member ID follows, so they do not accept these records as tokens.
+//! Both are stored like access tokens. A name that starts with `~` has no rights, unless a member
+//! ID follows.
 
 use solder_base::secret::{Secret, random_secret};
 use solder_base::types::reserved::{ACCESS_PREFIX, BROWSER_PREFIX, CODE_PREFIX};

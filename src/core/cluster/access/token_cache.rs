@@ -245,8 +245,8 @@ impl CachedToken {
 ///   {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
 /// ```
 ///
-/// With [scoped](Rights::is_scoped) rights, every bit of `hash` is inverted. Versions before 0.4
-/// therefore accept no secret for the token, but can still list, expire, revoke and restore it.
+/// With [scoped](Rights::is_scoped) rights, every bit of `hash` is inverted. A reader that does not
+/// know scopes therefore accepts no secret for the token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TokenRecord {
     /// SHA-256 of the secret.
@@ -263,7 +263,7 @@ pub(super) struct TokenRecord {
     /// that no board has had a confirmed clock yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     until_s: u64,
-    /// The whole lifetime. 0 means that the token never expires, or is from an older version.
+    /// The whole lifetime. 0 means that the token never expires, or that its lifetime is unknown.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) ttl_s: u64,
     /// The expiry time by the uptime of the issuing board.

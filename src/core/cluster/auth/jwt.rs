@@ -52,8 +52,8 @@ struct Claims {
     username: String,
     /// The revision of the users and roles at the time when the password was checked.
     revision: u64,
-    /// Unix seconds. Other issuers may add a fraction (RFC 7519, section 2). Solder does not, because
-    /// its older versions accept only integers.
+    /// Unix seconds. Other issuers may add a fraction (RFC 7519, section 2). Solder does not,
+    /// because some of its releases accept only integers.
     exp: Number,
     /// "Not before", in Unix seconds. Only other issuers set it.
     #[serde(default, skip_serializing)]

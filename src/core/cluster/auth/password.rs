@@ -131,7 +131,7 @@ mod tests {
         assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));
     }
 
-    /// A member of the previous release would accept the empty password for a real hash of it.
+    /// No member may accept the empty password, so no real hash of it is stored.
     #[test]
     fn hashing_the_empty_password_gives_the_empty_hash() {
         for password in ["", "\0\0"] {

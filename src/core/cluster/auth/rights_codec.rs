@@ -1,22 +1,17 @@
-//! Encodes [`Rights`] in the two fields that all versions store and list: `read_only` and `prefix`.
+//! Encodes [`Rights`] in the two fields of a stored or listed token: `read_only` and `prefix`.
 //!
 //! Rights are *scoped* if one prefix cannot express them. The field `prefix` then holds their
 //! [`Scope`], behind a marker that begins no client's key:
 //!
 //! ```text
-//!   /_solder/needs-0.4/{"write_prefixes":["app/"],"read_prefixes":[],"switch_devices":true}
+//!   SCOPE_MARKER{"write_prefixes":["app/"],"read_prefixes":[],"switch_devices":true}
 //! ```
-//!
-//! A separate field would get lost, because version 0.3 drops unknown fields when it adds an
-//! expiry date to a stored token.
 //!
 //! The right to switch one device is stored as the right to read a prefix that has no keys:
 //!
 //! ```text
 //!   {"write_prefixes":[],"read_prefixes":["/_solder/switch/devices/hall/lamp/"],"switch_devices":false}
 //! ```
-//!
-//! Version 0.4 gives such a token no access to any device, but can list, expire and revoke it.
 
 use solder_base::types::Bytes;
 use solder_base::types::reserved::{SCOPE_MARKER, SWITCH_MARKER};
@@ -44,7 +39,7 @@ impl Rights {
         [SCOPE_MARKER.as_bytes(), &json].concat().into()
     }
 
-    /// Whether these rights need version 0.4.
+    /// Whether one prefix cannot express these rights.
     pub fn is_scoped(&self) -> bool {
         self.plain_prefix().is_none()
     }

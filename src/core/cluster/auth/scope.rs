@@ -20,8 +20,7 @@ pub struct Scope {
     pub write_prefixes: Vec<String>,
     pub read_prefixes: Vec<String>,
     /// Lets the token see and switch devices, and do nothing else with them. It covers all devices,
-    /// unless `write_prefixes` names some as `devices/BOARD/NAME/`. Version 0.4 rejects a request
-    /// with such a prefix, whereas it would ignore a new field.
+    /// unless `write_prefixes` names some as `devices/BOARD/NAME/`.
     pub switch_devices: bool,
 }
 

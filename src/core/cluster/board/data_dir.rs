@@ -190,11 +190,7 @@ impl DataDir {
             return self.save_identity(create());
         };
 
-        if identity.incarnation == 0 {
-            // Version 0.1.0 did not store an incarnation.
-            return self.save_identity(Identity { incarnation: random_id(), ..identity });
-        }
-        Ok(identity)
+        self.add_missing_incarnation(identity)
     }
 
     /// Writes this identity to `member.toml`.
@@ -202,13 +198,6 @@ impl DataDir {
         self.write(&identity)
             .map_err(|error| OpenError::io(&self.path.join(MEMBER), "cannot be written", error))?;
         Ok(identity)
-    }
-
-    /// Rewrites `member.toml` in the current format. After a failure or a power cut, the file is
-    /// either unchanged or complete.
-    pub(crate) fn raise_format(&self) -> Result<(), OpenError> {
-        self.write(&read_identity(&self.path)?)
-            .map_err(|error| OpenError::CannotRaiseFormat { path: self.path.clone(), error })
     }
 
     /// Records another process start of this member. Peers remember the latest start, and so notice
@@ -220,7 +209,7 @@ impl DataDir {
             Err(error) => log::warn!("cannot list {}: {error}", self.db().display()),
         }
         identity.starts.record_start(random_id());
-        identity.follows_older_version = false;
+        identity.needs_migration = false;
 
         let mut needed_markers = Vec::new();
         if let Err(error) = self.write(&identity) {
@@ -256,7 +245,7 @@ impl DataDir {
         }
     }
 
-    fn write(&self, identity: &Identity) -> io::Result<()> {
+    pub(super) fn write(&self, identity: &Identity) -> io::Result<()> {
         let text = identity.encode().map_err(io::Error::other)?;
         self.identity_file.write(&text)
     }

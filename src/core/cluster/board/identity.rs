@@ -8,15 +8,13 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
 
 use super::checksum_line::{self, Integrity};
+use super::migrate;
 use super::open_error::OpenError;
 
-/// The format of the data directory that this version writes, and the newest that it reads.
-/// Versions before 0.5 have format 1. Each version refuses a newer format, because it would ignore
-/// what it does not know in the data, such as a limit on an output.
+/// The format of the data directory that this version writes, and the newest that it reads. Solder
+/// refuses a newer format, because it would ignore what it does not know in the data, such as a
+/// limit on an output. To raise it, also change `packaging/debian/preinst` and `prerm`.
 pub const DATA_FORMAT: u32 = 2;
-
-/// Versions 0.3 and 0.4 may have written this field.
-const UNUSED_FIELD: &str = "has_large_requests";
 
 const FILE_HEADER: &str = "# This member's identity, written by Solder. Do not edit it, and do not \
                            copy it to another board.\n";
@@ -37,18 +35,18 @@ pub(crate) struct Identity {
     /// A random number chosen when the directory is created. A board with the same ids but a
     /// different incarnation has lost its data.
     pub(crate) incarnation: u64,
-    /// Since version 0.3, saved device state is *stamped* with `incarnation`, so that a board can
-    /// tell its own state from state that it has inherited. If this is true, state without a stamp
-    /// is inherited.
+    /// Saved device state is *stamped* with `incarnation`, so that a board can tell its own state
+    /// from state that it has inherited. If this is true, state without a stamp is inherited.
     pub(crate) has_always_stamped: bool,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
     pub(crate) converting_to: Option<ClusterId>,
     /// A `force-new-cluster` setting in the config file or the environment has already taken
     /// effect. Starting without the setting resets this.
     pub(crate) is_forced: bool,
-    /// A version before 0.4 was the last to open the store. This is saved until the store has been
-    /// opened again, because a power cut may follow the raising of the format.
-    pub(crate) follows_older_version: bool,
+    /// The directory had no checksums when its store was last open (see `migrate`). This is saved
+    /// until the store has been opened again, because a power cut may follow the raising of the
+    /// format.
+    pub(crate) needs_migration: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own
     /// clock. 0: it did not, or the time is unknown.
     pub(crate) founded_s: u64,
@@ -68,17 +66,16 @@ struct IdentityFile {
     host_name: Option<String>,
     former_name: Option<String>,
     replaces: Option<String>,
-    /// Absent in directories of 0.1.0.
     incarnation: Option<String>,
     has_always_stamped: Option<bool>,
     /// `Identity::converting_to`.
     becomes: Option<String>,
     is_forced: Option<bool>,
-    follows_older_version: Option<bool>,
+    #[serde(rename = "follows_older_version")]
+    needs_migration: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
-    /// Each start as `number-mark`, a counter and a random value in hexadecimal. Absent in
-    /// directories from early builds of 0.1.0.
+    /// Each start as `number-mark`, a counter and a random value in hexadecimal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
     #[serde(flatten, skip_serializing)]
@@ -125,7 +122,7 @@ impl Identity {
             incarnation: (self.incarnation != 0).then(|| format!("{:x}", self.incarnation)),
             has_always_stamped: self.has_always_stamped.then_some(true),
             becomes: self.converting_to.map(|cluster| cluster.to_string()),
-            follows_older_version: self.follows_older_version.then_some(true),
+            needs_migration: self.needs_migration.then_some(true),
             is_forced: self.is_forced.then_some(true),
             founded_s: has_founding_time.then_some(self.founded_s),
             starts: self.starts.iter().map(format_start).collect(),
@@ -151,16 +148,15 @@ impl Identity {
             return Err(damaged(IdentityDamage::Checksum));
         }
 
-        // Only older versions write no checksum, and this version knows all that they write.
         let file: IdentityFile = toml::from_slice(&text).map_err(malformed)?;
         let is_recognized =
-            is_supported && file.unknown_fields.keys().all(|name| name == UNUSED_FIELD);
+            is_supported && file.unknown_fields.keys().all(|name| migrate::is_unused_field(name));
         if integrity == Integrity::Unknown && !is_recognized {
             return Err(damaged(IdentityDamage::Unrecognized));
         }
 
         let mut identity = Identity::from_file(file).map_err(damaged)?;
-        identity.follows_older_version |= integrity == Integrity::Unknown;
+        identity.needs_migration |= integrity == Integrity::Unknown;
         Ok((identity, integrity))
     }
 
@@ -186,7 +182,7 @@ impl Identity {
             incarnation,
             has_always_stamped: file.has_always_stamped.unwrap_or(false),
             converting_to,
-            follows_older_version: file.follows_older_version.unwrap_or(false),
+            needs_migration: file.needs_migration.unwrap_or(false),
             is_forced: file.is_forced.unwrap_or(false),
             founded_s: file.founded_s.unwrap_or(0),
             starts: parse_starts(&file.starts).ok_or(IdentityDamage::InvalidStarts)?,
@@ -248,16 +244,5 @@ starts = ["1-ab"]
 
         assert_eq!(identity.converting_to, Some(ClusterId(0xc000_0000_0000_0004)));
         assert_eq!(identity.encode().map(|body| checksum_line::prepend(&body)), Ok(text));
-    }
-
-    #[test]
-    fn reads_the_file_of_version_0_4() {
-        let body = FILE.replace("format = 2", "format = 1") + "has_large_requests = true\n";
-        let text = checksum_line::prepend(&body);
-
-        let (identity, _) =
-            Identity::decode(Path::new("member.toml"), text.as_bytes()).expect("a valid file");
-
-        assert!(identity.encode().is_ok_and(|text| text.ends_with(FILE)));
     }
 }

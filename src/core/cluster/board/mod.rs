@@ -12,6 +12,7 @@ pub(crate) mod former_cluster;
 pub(crate) mod hardware;
 pub(crate) mod identity;
 pub(crate) mod ids;
+mod migrate;
 pub(crate) mod open_error;
 pub(crate) mod options;
 pub mod record;

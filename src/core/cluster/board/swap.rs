@@ -42,6 +42,7 @@ use solder_mvcc::store::FileLock;
 use solder_wal::WalDirectory;
 
 use super::data_dir::{LOCK, LOST_AND_FOUND, MEMBER, WAL, is_empty_wal, is_known_file};
+use super::migrate;
 use super::open_error::OpenError;
 
 const SCRATCH: &str = "replace.partial";
@@ -75,7 +76,7 @@ impl ContentSwap {
         }
 
         let swap = ContentSwap { dir: dir.to_owned(), _locks: locks };
-        swap.adopt_older_restore()?;
+        migrate::adopt_restore(&swap, dir)?;
         swap.settle()?;
         Ok(swap)
     }
@@ -148,17 +149,6 @@ impl ContentSwap {
         prepare_source(source)?;
         crash_point("swap-filled");
         move_durably(source, &self.dir.join(INCOMING))
-    }
-
-    /// Versions before 0.5 commit a `snapshot restore` by filling the file `RESTORING`, and then
-    /// move the files out of `made`.
-    fn adopt_older_restore(&self) -> io::Result<()> {
-        let staging = self.dir.join(UNFINISHED_RESTORE);
-        if has_older_restore(&self.dir) && keep_only_directory(&staging)? {
-            if_exists(self.commit_first(&staging.join("made")))?;
-            fs::remove_dir_all(staging)?;
-        }
-        Ok(())
     }
 
     /// Completes a committed swap (steps 4 and 5), or reverts a swap that was not committed.
@@ -246,7 +236,7 @@ impl ContentSwap {
 /// before anything reads the directory.
 pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
     let exists = |name| fs::symlink_metadata(dir.join(name)).is_ok();
-    let is_committed = exists(INCOMING) || has_older_restore(dir);
+    let is_committed = exists(INCOMING) || migrate::has_committed_restore(dir);
     if !is_committed && !exists(OUTGOING) {
         return Ok(());
     }
@@ -262,10 +252,6 @@ pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
         dir.display()
     );
     Ok(())
-}
-
-fn has_older_restore(dir: &Path) -> bool {
-    fs::metadata(dir.join(UNFINISHED_RESTORE).join("RESTORING")).is_ok_and(|file| file.len() > 0)
 }
 
 /// Rejects a link, and deletes a `LOCK` that would replace the locked file.
@@ -345,7 +331,7 @@ fn try_lock(file: File) -> io::Result<FileLock> {
 }
 
 /// Returns whether `path` is a directory. Deletes anything else, such as a link to a directory.
-fn keep_only_directory(path: &Path) -> io::Result<bool> {
+pub(super) fn keep_only_directory(path: &Path) -> io::Result<bool> {
     let Some(metadata) = if_exists(fs::symlink_metadata(path))? else { return Ok(false) };
     if !metadata.is_dir() {
         fs::remove_file(path)?;

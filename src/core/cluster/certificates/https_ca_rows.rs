@@ -22,7 +22,7 @@ use crate::threads::token_feed::TokenRow;
 #[derive(Default, Serialize, Deserialize)]
 struct HttpsCaRow {
     cluster: String,
-    /// Version 0.6 and older store a request for a new CA here, instead of in `~stolen.MEMBER`.
+    /// If not empty, a request for a new CA, like `~stolen.MEMBER`. It is read, but never written.
     #[serde(default, skip_serializing)]
     wanted: String,
     /// Hex-encoded DER.

@@ -85,14 +85,14 @@ mod tests {
 
     use super::*;
 
-    /// The limit in all released versions.
+    /// The limit of the member that signs.
     const FRAME_BYTES_MAX: u32 = 1024;
 
     /// Dates after 2049 have a longer encoding.
     const NOW_S: u64 = 3_000_000_000;
 
     #[test]
-    fn any_version_can_sign_the_chosen_names() {
+    fn any_member_can_sign_the_chosen_names() {
         let dir = tempfile::TempDir::new().unwrap();
         let mut voter = TlsIdentity::open_or_create(dir.path()).unwrap();
         voter.found_cluster().unwrap();

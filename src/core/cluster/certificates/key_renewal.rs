@@ -49,8 +49,8 @@ pub enum RenewalError {
     #[error("{0}")]
     Remote(String),
     #[error(
-        "{name} did not renew its key within {} s. The board is offline, is unreachable, or runs \
-         an older version. Run `solder member renew-key` on that board",
+        "{name} did not renew its key within {} s. The board is offline or unreachable. Run \
+         `solder member renew-key` on that board",
         RENEWAL_TIMEOUT.as_secs()
     )]
     NoResponse { name: String },
@@ -197,8 +197,8 @@ impl Certificates {
             return Err(RenewalError::StillForming);
         }
 
-        // Members that run an older version may not know this command. Only its kind matters for
-        // the check, so the key is empty.
+        // The cluster's feature level must allow this command. Only its kind matters for the check,
+        // so the key is empty.
         let command = self.identify_command(Bytes::new());
         if !self.engine.view().is_supported_by_all(&command) {
             return Err(Error::NotCapable.into());

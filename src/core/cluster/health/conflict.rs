@@ -88,8 +88,7 @@ struct Copies<'a> {
     engine: &'a Engine,
     listed: BTreeMap<NodeId, (Revision, ClientWrites)>,
     unusable: BTreeSet<NodeId>,
-    /// The members that may have writes of their own, but have not listed them. A member before
-    /// version 0.6 never does.
+    /// The members that may have writes of their own, but have not listed them.
     unheard: BTreeSet<NodeId>,
 }
 

@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     /// Returns whether all device state saved from this data directory carries its incarnation. If
-    /// so, state without an incarnation was inherited. Versions before 0.3 do not record it.
+    /// so, state without an incarnation was inherited.
     pub fn has_always_stamped(&self) -> bool {
         self.member.engine.identity().has_always_stamped
     }

@@ -101,8 +101,7 @@ fn follow_host_name(
     let change_to = |name| NameChange { name, host_name: Some(host.clone()) };
 
     let Some(recorded_host) = &identity.host_name else {
-        // The name stays. Early builds of 0.1.0 did not record the host name, so record it now if
-        // the board is named after it.
+        // The name stays. Record the host name if the board is named after it.
         let is_named_after_host = identity.name == *host || identity.name == suffixed;
         return is_named_after_host.then(|| change_to(identity.name.clone()));
     };

@@ -16,13 +16,13 @@
 //! The founder is stored in an extra row of the `members` table:
 //!
 //! ```text
-//! | 0    | 1 ..                         | empty since 0.5         | since version 0.4  |
+//! | 0    | 1 ..                         | written empty           | optional           |
 //! | 0xff | postcard(founder, ancestors) | postcard(backup, names) | postcard(left_out) |
 //! ```
 //!
 //! The row is written when the store is created, and reaches other boards with their first copy of
 //! the store. No log entry reads or changes it, so it affects no revision or hash. No member's row
-//! starts with `0xff`, so older versions pass the row on and ignore it.
+//! starts with `0xff`, so the member table ignores it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,12 +50,13 @@ pub(super) struct IdentityRow {
     /// before it. Each maps to the log index up to which that cluster's changes to users and tokens
     /// were inherited. `lineage` computes and compares them.
     pub(super) ancestors: BTreeMap<u64, Index>,
-    /// The unrevoked tokens that the restore has left out. Older rows end before this field.
+    /// The unrevoked tokens that the restore has left out. A row may end before this field.
     #[serde(skip)]
     pub(super) left_out: TokenLedger,
 }
 
-/// How versions before 0.5 list tokens that were left out: a backup's fingerprint, and their names.
+/// Tokens that were left out, as a backup's fingerprint and their names. `decode` adds them to
+/// `left_out`.
 type NamesInBackup = (Option<u64>, Vec<String>);
 
 impl IdentityRow {
@@ -103,7 +104,7 @@ pub struct ClusterSummary {
     pub omitted_tokens: Vec<String>,
     /// The index of the last log entry that the data includes.
     pub(super) applied: Index,
-    /// `None` if several boards founded the cluster, or if an older version founded or restored it.
+    /// `None` if several boards founded the cluster, or if the data has no such row.
     pub(super) identity_row: Option<IdentityRow>,
 }
 

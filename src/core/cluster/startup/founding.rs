@@ -99,7 +99,8 @@ fn discovery_identity(formation: &Formation, name: String) -> Identity {
 }
 
 /// The identity of a founder with a new data directory. `issue_stamp` returns the Unix time.
-/// `has_always_stamped` is unrelated to it, and says that no older version has used the directory.
+/// `has_always_stamped` is unrelated to it, and is true because the directory has no device state
+/// yet.
 pub(super) fn new_identity(cluster: ClusterId, member: NodeId, name: String) -> Identity {
     Identity {
         cluster,

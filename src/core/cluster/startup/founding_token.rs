@@ -23,7 +23,7 @@ pub(super) fn encode(token: &str) -> (NodeId, Bytes) {
 }
 
 /// Whether the cluster of a stopped member was founded with this discovery token. Returns `None` if
-/// the store does not tell: it is unreadable, was restored, or was founded by an older version.
+/// the store does not tell: it is unreadable, was restored, or has no row for the token.
 pub fn was_founded_with(data_dir: &Path, token: &str) -> Option<bool> {
     let store = snapshot::open_offline(data_dir, snapshot::Replay::Nothing).ok()??.store;
     // Damaged pages could crash LMDB.

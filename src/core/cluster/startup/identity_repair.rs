@@ -4,8 +4,8 @@
 //! |---|---|
 //! | has one flipped bit | its checksum corrects the bit |
 //! | is otherwise damaged, or missing | it is rebuilt from the WAL and the store |
-//! | has no checksum, as before version 0.4 | it is compared with the WAL and the store |
-//! | has an older format | it is rewritten, so that older versions refuse the directory |
+//! | has no checksum | it is compared with the WAL and the store |
+//! | has an older format | it is rewritten (see `board::migrate`) |
 //!
 //! An intact file of another member is never replaced. Opening the store or the WAL rejects it.
 
@@ -22,7 +22,6 @@ use crate::board::data_dir::{
 use crate::board::identity::{DATA_FORMAT, Identity};
 use crate::board::open_error::OpenError;
 use crate::board::options::Options;
-use crate::board::record;
 use crate::board::store_crashes::{in_store, keeps_crashing};
 use crate::engine::member_table::MemberTable;
 
@@ -44,19 +43,13 @@ pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
     }
 
     let dir = lock_data_dir(&options.data_dir)?;
-    if let Ok(Some((_, Integrity::Unknown))) = inspect_identity(&options.data_dir) {
-        // An older version has run, which does not keep this copy up to date.
-        let copy = record::ACCESS.file(dir.path());
-        copy.remove()
-            .map_err(|error| OpenError::io(dir.path(), "cannot be upgraded", error.into()))?;
-    }
+    dir.remove_outdated_access_copy()?;
 
     // Look for damage first, because a new checksum would hide it. A repair raises the format too.
     let Some(identity) = find_replacement(options)? else {
         // Locking may have finished an interrupted removal of the member.
         if !has_current_format && has_data(dir.path()) {
             dir.raise_format()?;
-            log::info!("the data now has format {DATA_FORMAT}, which older versions cannot open");
         }
         return Ok(());
     };

@@ -97,7 +97,7 @@ fn has_reached(data: &ClusterSummary, backup: &ClusterSummary) -> bool {
 /// Whether `data` continues the backup's cluster although they share no incarnation.
 ///
 /// That can happen to a store without an identity row, which would have recorded the founder and
-/// the ancestors: an older version has restored it, or all its members have been replaced.
+/// the ancestors, after a restore or once all its members have been replaced.
 fn is_unrecorded_successor(
     data: &ClusterSummary,
     backup: &ClusterSummary,

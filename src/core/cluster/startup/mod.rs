@@ -13,6 +13,7 @@ mod founding_token;
 mod identity_repair;
 mod inherited;
 mod lineage;
+mod migrate;
 pub(crate) mod open;
 mod predecessor;
 mod restore;

@@ -13,8 +13,7 @@
 //! reveal that loss.
 
 use solder_base::types::{
-    AlarmAction, AlarmKind, AuthState, Bytes, Command, Entry, Index, Membership, NodeId, Payload,
-    USERS_ROW,
+    AuthState, Bytes, Command, Entry, Index, Membership, NodeId, Payload, USERS_ROW,
 };
 use solder_mvcc::store::{Store, StoreOutline};
 use solder_replica::boot::{self, BootError, BootOptions, FoundStore, OpenedStorage};
@@ -176,40 +175,6 @@ impl Opener<'_> {
             || commands(&boot.restored.entries).any(|command| matches!(command, Command::Auth(_)));
         Ok((if may_lack_changes { without_users(rows) } else { rows }, Vec::new()))
     }
-
-    /// An older version raises the CORRUPT alarm where this version starts a repair.
-    fn adopt_corrupt_alarm<D: Disk>(&self, opened: &mut OpenedStorage<D>) {
-        let recovery = &self.options.recovery;
-        let me = self.identity.member;
-        let has_others = opened.recovered.members.members().any(|id| id != me);
-        let log = &mut opened.boot.restored;
-        if !self.identity.follows_older_version
-            || !recovery.auto_repair
-            || !has_others
-            || log.catching_up
-        {
-            return;
-        }
-
-        let mut has_alarm = opened.store.alarms().any(|alarm| alarm == (me, AlarmKind::Corrupt));
-        for command in commands(&log.entries) {
-            if let Command::Alarm(alarm) = command
-                && alarm.member == me
-                && alarm.kind == AlarmKind::Corrupt
-            {
-                has_alarm = alarm.action == AlarmAction::Activate;
-            }
-        }
-
-        if has_alarm {
-            let what = "an older version has found that it differs from the majority's".to_owned();
-            self.repairs.on_store_damaged(what, Evidence::Comparison);
-            opened.store.mark_damaged();
-            log.is_store_damaged = true;
-            log.catching_up = true;
-            log.committed = log.applied.index;
-        }
-    }
 }
 
 /// `is_rolled_back`: the member has yet to get lost entries back from a leader.
@@ -263,7 +228,7 @@ pub(super) fn without_users(mut rows: Rows) -> Rows {
     rows
 }
 
-fn commands(entries: &[Entry]) -> impl Iterator<Item = Command> {
+pub(super) fn commands(entries: &[Entry]) -> impl Iterator<Item = Command> {
     entries.iter().filter_map(|entry| match &entry.payload {
         Payload::Command { data, .. } => {
             Command::decode_authorized(data).ok().map(|(command, _)| command)

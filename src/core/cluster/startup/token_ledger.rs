@@ -151,7 +151,7 @@ mod tests {
         ClusterSummary::new(ClusterId(9), Index(1), &[row]).left_out
     }
 
-    fn restored_by_version_0_3(backup: &ClusterSummary) -> TokenLedger {
+    fn restored_with_names_only(backup: &ClusterSummary) -> TokenLedger {
         let (id, _) = IdentityRow::default().encode();
         let fields = (Some(1_u64), 0_u8, Some(backup.fingerprint()), vec!["phone"]);
         let row = postcard::serialize_with_flavor(&fields, vec![ROW_TAG]).unwrap();
@@ -189,8 +189,8 @@ mod tests {
             ("omitted later", omitted(7, 20), Doubtful),
             ("omitted by another cluster", omitted(8, 10), Revoked),
             ("omitted and rejected", rejected(omitted(7, 10)), Revoked),
-            ("left out by 0.3", restored_by_version_0_3(&monday), Unrevoked),
-            ("left out of another backup", restored_by_version_0_3(&backup(7, 20)), Revoked),
+            ("left out by name", restored_with_names_only(&monday), Unrevoked),
+            ("left out of another backup", restored_with_names_only(&backup(7, 20)), Revoked),
             ("valid across a split", split(omitted(7, 10), valid()), Unrevoked),
             ("omitted across a split", split(valid(), omitted(7, 10)), Unrevoked),
             ("revoked across a split", split(valid(), none()), Revoked),

@@ -100,8 +100,8 @@ fn author_of(saved: &AccessRules) -> Option<Identity> {
 
 /// In doubt, the result allows nothing.
 fn find_access(data_dir: &Path, identity: &Identity, access: &SavedAccess) -> Access {
-    // An older version does not keep the copy up to date.
-    if let Some(saved) = access.rules().filter(|_| !identity.follows_older_version) {
+    // Until the migration, the copy may be out of date.
+    if let Some(saved) = access.rules().filter(|_| !identity.needs_migration) {
         return (saved.outline(), saved.tokens.clone());
     }
 

@@ -48,8 +48,8 @@ pub(crate) fn client_tls(
 }
 
 /// Warns about each URL at which clients can avoid a required certificate. Rejects a rule for
-/// certificates if no URL enforces it. `--client-cert-auth` alone is no error, because etcd and
-/// older versions accept it.
+/// certificates if no URL enforces it. `--client-cert-auth` alone is no error, because etcd accepts
+/// it.
 pub(crate) fn check_plain_urls(
     reader: &mut SettingsReader<'_>,
     clients: &ClientSettings,

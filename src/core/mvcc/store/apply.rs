@@ -126,7 +126,7 @@ impl Applier<'_> {
 
         let needs_space = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => true,
-            // Version 0.1 applies nested puts despite the alarm, so all members must.
+            // A nested put passes, so that stored entries keep their results.
             Command::Txn(txn) => txn.has_top_level_put(),
             _ => false,
         };

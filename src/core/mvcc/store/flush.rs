@@ -129,7 +129,7 @@ impl FlushJob {
             self.ledger.write(backend, &mut |txn| {
                 rest = rows.clone();
                 // The rows may use an encoding that is newer than the format recorded in the file.
-                state::raise_format(txn)?;
+                state::migrate::raise_format(txn)?;
                 let written_bytes = writer.write_next(txn, &mut rest)?;
 
                 // Only the last transaction updates the state, which makes the rows visible.

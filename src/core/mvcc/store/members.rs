@@ -161,8 +161,7 @@ impl Applier<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    /// Reads and decodes a row. Older versions did not store valid rows here, so an undecodable row
-    /// counts as missing.
+    /// Reads and decodes a row. An undecodable row counts as missing.
     fn read_row<T, E>(&self, id: NodeId, decode: fn(&[u8]) -> Result<T, E>) -> Option<T> {
         decode(self.member_rows.get(&id)?).ok()
     }

@@ -121,7 +121,7 @@ impl Store {
         // Delete the rows that an interrupted flush has left, before their revisions are reused.
         self.remove_orphans()?;
         self.write(&mut |txn| {
-            state::raise_format(txn)?;
+            state::migrate::raise_format(txn)?;
             state::put_mark(txn, Some(mark))?;
             if !keeps_records {
                 txn.clear(Table::Keys)?;

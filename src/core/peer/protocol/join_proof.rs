@@ -27,13 +27,11 @@ pub(crate) const EXPORTER_LABEL: &[u8] = b"EXPORTER-solder-join";
 
 pub(crate) type Exporter = [u8; 32];
 
-/// What members store to verify a proof: the secret, or a public key derived from it.
-#[derive(Clone, Copy, derive_more::Debug, PartialEq, Eq)]
-pub enum JoinVerifier {
-    /// The secret itself, which version 0.1 has stored.
-    Secret(#[debug(skip)] [u8; 16]),
-    /// The public key of the key pair that is derived from the secret.
-    PublicKey([u8; 32]),
+/// What members store to verify a proof: the public key that is derived from the secret. It is not
+/// enough to join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JoinVerifier {
+    pub public_key: [u8; 32],
 }
 
 /// The side that makes a proof.
@@ -58,20 +56,15 @@ fn key_pair(secret: &[u8; 16]) -> Ed25519KeyPair {
 }
 
 impl JoinVerifier {
-    /// Returns the public key. It is safe to store, because it is not enough to join.
-    pub fn public_key(&self) -> [u8; 32] {
-        match self {
-            JoinVerifier::PublicKey(public) => *public,
-            JoinVerifier::Secret(secret) => {
-                let pair = key_pair(secret);
-                pair.public_key().as_ref().try_into().expect("a public key has 32 bytes")
-            }
-        }
+    pub fn from_secret(secret: &[u8; 16]) -> JoinVerifier {
+        let pair = key_pair(secret);
+        let public_key = pair.public_key().as_ref().try_into().expect("a public key has 32 bytes");
+        JoinVerifier { public_key }
     }
 
     /// Verifies the joining board's signature.
     pub(crate) fn verify_signature(&self, token: &str, exporter: &Exporter, proof: &[u8]) -> bool {
-        let key = UnparsedPublicKey::new(&ED25519, self.public_key());
+        let key = UnparsedPublicKey::new(&ED25519, self.public_key);
         key.verify(&transcript(Role::Joiner, token, exporter), proof).is_ok()
     }
 }
@@ -128,26 +121,22 @@ mod tests {
     #[test]
     fn a_signature_belongs_to_one_secret_token_and_connection() {
         let signature = sign(SECRET, "t", &EXPORTER);
-        let verifier = JoinVerifier::Secret(*SECRET);
-        let stored = JoinVerifier::PublicKey(verifier.public_key());
-        assert_eq!(stored.public_key(), verifier.public_key());
+        let verifier = JoinVerifier::from_secret(SECRET);
 
-        for verifier in [verifier, stored] {
-            assert!(verifier.verify_signature("t", &EXPORTER, &signature));
-            assert!(!verifier.verify_signature("u", &EXPORTER, &signature));
-            assert!(!verifier.verify_signature("t", &[8; 32], &signature));
-            assert!(!verifier.verify_signature("t", &EXPORTER, &signature[..63]));
-            assert!(!verifier.verify_signature("t", &EXPORTER, &[]));
-        }
+        assert!(verifier.verify_signature("t", &EXPORTER, &signature));
+        assert!(!verifier.verify_signature("u", &EXPORTER, &signature));
+        assert!(!verifier.verify_signature("t", &[8; 32], &signature));
+        assert!(!verifier.verify_signature("t", &EXPORTER, &signature[..63]));
+        assert!(!verifier.verify_signature("t", &EXPORTER, &[]));
 
-        let other_secret = JoinVerifier::Secret(*b"0123456789abcdeg");
+        let other_secret = JoinVerifier::from_secret(b"0123456789abcdeg");
         assert!(!other_secret.verify_signature("t", &EXPORTER, &signature));
     }
 
     #[test]
     fn the_stored_public_key_cannot_replace_the_secret() {
-        let public_key = JoinVerifier::Secret(*SECRET).public_key();
-        let stored = JoinVerifier::PublicKey(public_key);
+        let stored = JoinVerifier::from_secret(SECRET);
+        let public_key = stored.public_key;
         assert!(!hex(public_key).contains(&hex(SECRET)));
 
         let stolen: [u8; 16] = public_key[..16].try_into().expect("sixteen bytes");

@@ -148,8 +148,7 @@ fn load_files(
 /// Returns the entries of the CA file that may sign members' certificates.
 ///
 /// A listed member could evade `files.rules` by signing another certificate. Without rules it gains
-/// nothing, so every entry may sign, as in older versions. Otherwise an upgrade could split a
-/// cluster.
+/// nothing, so every entry may sign. Existing clusters may depend on that.
 fn signers(
     files: &TlsFiles,
     listed: &[CertificateDer<'static>],

@@ -72,7 +72,7 @@ impl ConfigCopy {
         ConfigCopy { next: Some(next), ..self.clone() }
     }
 
-    /// Returns the copy for the latest start. Unit files of older versions do not make a copy.
+    /// Returns the copy for the latest start. A user's own unit file may not make one.
     pub fn current() -> Option<ConfigCopy> {
         let copy = read(RUNTIME_FILE)?;
         let is_stale =

@@ -85,7 +85,7 @@ pub struct RoleReason {
     pub id: NodeId,
     pub is_voter: bool,
     pub contact: Contact,
-    /// The sentence for users. Notes may be appended, but released clients match its beginning.
+    /// The sentence for users. Notes may be appended, but clients may match its beginning.
     pub text: String,
 }
 

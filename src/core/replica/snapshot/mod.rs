@@ -35,7 +35,7 @@
 //!   while it is read.
 //! - The stream only ends once the store has passed an integrity check.
 //! - The padding matches etcd's snapshots, because etcd's tools look for a sha256 only in a file of
-//!   such a length. Snapshots from version 0.1 have no padding.
+//!   such a length. A reader also accepts a snapshot without padding.
 //! - The stream has everything except the sha256, which the sender appends, as in etcd. So the
 //!   received bytes form a complete file that can be verified on its own.
 //! - Writers and readers hold at most one block in memory, and the leases.
@@ -44,8 +44,7 @@
 //!   included only if the CA is saved as well (see `SnapshotScope`). Otherwise only the names of
 //!   the access tokens are recorded.
 //! - A snapshot contains no secret keys, except those that clients put in the store. On request,
-//!   the cluster's CA is saved to a separate file next to it (`solder_peer::CaBackup`). Older
-//!   versions ignore that file.
+//!   the cluster's CA is saved to a separate file next to it (`solder_peer::CaBackup`).
 //! - A full backup is a snapshot behind an `envelope`, which readers verify and skip.
 //!
 //! The caller handles sockets, threads, access control, and all files in a data directory except

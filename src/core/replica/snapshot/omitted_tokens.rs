@@ -34,8 +34,8 @@ pub(super) fn row(store: &Store) -> Result<Option<(NodeId, Bytes)>, ReadError> {
 
 /// Returns the names of the omitted tokens, given a snapshot's member rows.
 ///
-/// Snapshots from before version 0.3 do not record the names. Those from before 0.6 have them under
-/// `FOUNDING_TOKEN_ROW`, after the real row with that ID if there is one.
+/// The row is optional. It may also have the ID `FOUNDING_TOKEN_ROW`, after the real row with that
+/// ID if there is one.
 pub fn omitted_tokens(members: &[(NodeId, Bytes)]) -> Vec<String> {
     let last =
         members.last().filter(|(id, _)| [OMITTED_TOKENS_ROW, FOUNDING_TOKEN_ROW].contains(id));

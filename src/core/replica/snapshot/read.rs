@@ -223,8 +223,8 @@ impl BlockReader {
             .read_to_end(&mut rest)
             .map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
 
-        // Version 0.1 writes no padding. If the rest is exactly as long as a sha256, there is none
-        // to skip.
+        // The padding is optional. If the rest is exactly as long as a sha256, there is none to
+        // skip.
         let has_padding = rest.len() != SHA_BYTES
             && rest.len() >= padding
             && rest[..padding].iter().all(|&byte| byte == 0);

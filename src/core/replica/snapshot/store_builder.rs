@@ -87,7 +87,7 @@ struct StoreBuilder {
     /// The row of users and roles, if there is one.
     users: Vec<(NodeId, Bytes)>,
     records: u64,
-    /// A value is too large for versions before 0.3.
+    /// A value is so large that it needs `Command::LARGE_LEVEL`.
     has_large_value: bool,
 }
 
@@ -259,7 +259,7 @@ impl StoreBuilder {
     }
 }
 
-/// Raises the feature level in the cluster's settings, which keeps older versions out.
+/// Raises the feature level in the cluster's settings, which keeps out members with a lower level.
 fn raise_to_large_level(members: &mut Vec<(NodeId, Bytes)>) {
     let stored = members.iter().find(|(id, _)| *id == SETTINGS_ROW);
     let mut settings = stored.and_then(|(_, row)| ClusterRow::decode(row).ok()).unwrap_or_default();

@@ -172,9 +172,9 @@ impl Inspector<'_> {
         let torn = loop {
             let found = self.next_batch(disk, &mut cursor, next);
 
-            // Version 0.1 wrote an unsynced commit mark where the next batch would go. If the real
-            // batch has since overwritten the mark, discard what was read after it and read again
-            // from there.
+            // An unsynced commit mark lies where the next batch would go (see `log::migrate`). If
+            // the real batch has since overwritten the mark, discard what was read after it and
+            // read again from there.
             if let Some(mark) = pending_mark.take() {
                 if is_overwritten(disk, segment, &mark)? {
                     cursor.seek(mark.offset, mark.header.number);

@@ -44,7 +44,7 @@ const FORMAT_2_DUMP: &str = "tests/data/0.1.0/store-2.golden";
 const TRANSFER_DUMP: &str = "tests/data/0.1.0/transfer.golden";
 
 const ADVICE: &str = "A released format must not change. Add a format version in \
-                      src/core/mvcc/store/state.rs, and a new golden file next to this one.";
+                      src/core/mvcc/store/state/mod.rs, and a new golden file next to this one.";
 
 const ALARM_MEMBER: NodeId = NodeId(0xfedc_ba98_7654_3210);
 

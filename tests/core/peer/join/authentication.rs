@@ -16,8 +16,7 @@ use futures_lite::future::zip;
 use solder_base::secret::Secret;
 use solder_base::types::Bytes;
 use solder_peer::{
-    JoinCredentials, JoinError, JoinErrorKind, JoinFrame, JoinResponse, JoinVerifier, PeerUrl,
-    ProofRejection,
+    JoinCredentials, JoinError, JoinErrorKind, JoinFrame, JoinResponse, PeerUrl, ProofRejection,
 };
 use test_support::runtime::run;
 use test_support::wait::until_async;
@@ -53,23 +52,6 @@ fn rejects_a_wrong_secret_and_an_unknown_token() {
 
         assert_eq!(handler.request_count(), 0);
         until_async("both are counted", || member.accept_metrics().refused == 2).await;
-    });
-}
-
-/// A cluster can store a public key that is derived from the secret, instead of the secret itself.
-#[test]
-fn member_verifies_the_secret_with_only_its_public_key() {
-    run(async {
-        let JoinFixture { member, handler, keys } = JoinFixture::start();
-        handler.verifier.set(JoinVerifier::PublicKey(JoinVerifier::Secret(SECRET).public_key()));
-
-        for credentials in [pinned_credentials(&keys), unpinned_credentials()] {
-            assert_eq!(join(&member.url, &credentials).await.unwrap(), default_response());
-        }
-
-        let guess = JoinCredentials { secret: Secret::new(WRONG_SECRET), ..unpinned_credentials() };
-        assert_fails(join(&member.url, &guess).await, JoinErrorKind::BadProof);
-        assert_eq!(handler.request_count(), 2);
     });
 }
 

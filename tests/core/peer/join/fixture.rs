@@ -79,7 +79,7 @@ pub(super) struct FakeJoinHandler {
 impl FakeJoinHandler {
     pub(super) fn new() -> Rc<FakeJoinHandler> {
         Rc::new(FakeJoinHandler {
-            verifier: Cell::new(JoinVerifier::Secret(SECRET)),
+            verifier: Cell::new(JoinVerifier::from_secret(&SECRET)),
             response: RefCell::new(default_response()),
             is_stalled: Cell::new(false),
             requests: RefCell::default(),

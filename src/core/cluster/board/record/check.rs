@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use solder_base::system::{rename_durably, write_atomic};
 
-use super::{CheckedFile, KINDS, Kind, create_dir, legacy, list};
+use super::{CheckedFile, KINDS, Kind, create_dir, list, migrate};
 use crate::board::checksum_line::{self, Integrity};
 use crate::board::repair_log::RepairLog;
 
@@ -43,7 +43,7 @@ pub(crate) fn check(data_dir: &Path, repairs: &RepairLog, may_repair: bool) {
 }
 
 fn move_into_place(data_dir: &Path, path: &Path) -> io::Result<()> {
-    let found = legacy::locate(data_dir, &path.to_string_lossy());
+    let found = migrate::locate(data_dir, &path.to_string_lossy());
     if found != data_dir.join(path) {
         create_dir(data_dir)?;
         rename_durably(&found, &data_dir.join(path))?;

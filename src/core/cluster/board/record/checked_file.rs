@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use solder_base::system::{if_exists, sync_directory, write_atomic};
 use solder_peer::read_uncached;
 
-use super::{ensure_dir, legacy};
+use super::{ensure_dir, migrate};
 use crate::board::checksum_line::{self, Integrity};
 
 /// Well above the largest file, which has all users and tokens. A damaged length must not exhaust
@@ -114,7 +114,7 @@ impl CheckedFile {
     pub fn decode(&self, bytes: &[u8]) -> Result<String, FileError> {
         let body = match checksum_line::verify(bytes) {
             (body, Integrity::Intact | Integrity::Corrected) => String::from_utf8(body).ok(),
-            (_, Integrity::Unknown) => legacy::convert(self, bytes),
+            (_, Integrity::Unknown) => migrate::convert(self, bytes),
             (_, Integrity::Damaged) => None,
         };
         body.ok_or_else(|| self.damaged())

@@ -17,7 +17,7 @@
 
 mod check;
 mod checked_file;
-mod legacy;
+mod migrate;
 mod name;
 mod rewinds;
 
@@ -109,7 +109,7 @@ pub struct Kind {
 
 impl Kind {
     pub fn file(self, data_dir: &Path) -> CheckedFile {
-        CheckedFile::at(legacy::locate(data_dir, self.path))
+        CheckedFile::at(migrate::locate(data_dir, self.path))
     }
 
     pub fn device_file(self, data_dir: &Path, device: &str) -> CheckedFile {

@@ -116,7 +116,7 @@ impl EngineState {
         self.handle_request(EngineRequest::Propose(command.encode(), proposer));
     }
 
-    /// A member with an older version would fail on a command that it does not know.
+    /// A member would fail on a command that is above its feature level.
     pub(super) fn assert_supported(&self, command: &Command) {
         assert!(
             self.view.is_supported_by_all(command),

@@ -170,7 +170,7 @@ impl Joining {
         let peer_urls = self.own_urls()?;
 
         // After startup, wait until the cluster's feature level is known. The level does not rise
-        // while members run older versions, so the timeout is short.
+        // until all members have published theirs, so the timeout is short.
         let has_level =
             self.engine.wait_until(|| self.engine.cluster_settings().level >= AUTOPILOT_LEVEL);
         within(LEVEL_TIMEOUT, has_level).await;

@@ -7,6 +7,7 @@ mod announcement;
 mod error;
 mod formation;
 mod invitations;
+mod legacy;
 mod member_search;
 mod replacement;
 mod tokens;

@@ -12,19 +12,14 @@
 //! are hidden from clients (`types::private`).
 //!
 //! `public` can verify a proof of the URL's secret, but is not enough to join
-//! (`peer/protocol/join_proof`). Early builds of 0.1.0 stored `secret` instead, which the leader
-//! replaces.
+//! (`peer/protocol/join_proof`).
 //!
 //! Tokens that came with the data of another cluster are ignored, because one URL must not lead to
 //! two clusters. The exception is the cluster that this cluster was restored from.
 //!
 //! `admission` decides which boards to admit, and `invitations` builds the URLs.
 
-use std::time::Duration;
-
-use async_io::Timer;
 use serde::{Deserialize, Serialize};
-use solder_base::secret::Secret;
 use solder_base::types::reserved::{INVITATION_PREFIX, INVITATION_USE_PREFIX};
 use solder_base::types::{
     Bytes, Command, CompareValue, Error, KeyRange, LeaseId, NodeId, RangeRequest, Revision, TxnOp,
@@ -32,8 +27,8 @@ use solder_base::types::{
 };
 use solder_peer::JoinVerifier;
 
-use super::Joining;
 use super::error::AdmissionError;
+use super::{Joining, legacy};
 use crate::engine::internal_keys::{compare, delete, delete_key, put};
 
 /// The most tokens at one time. It keeps the list short enough for an operator to read.
@@ -41,9 +36,6 @@ pub(super) const TOKENS_MAX: usize = 1000;
 
 /// The most attempts to count a use. Transactions conflict when boards use one token concurrently.
 const ATTEMPTS_MAX: usize = 100;
-
-/// The retry delay after a failed write.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The role of boards that join by a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,12 +52,8 @@ pub enum JoinRole {
 /// A token as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JoinToken {
-    /// The URL's secret as 32 hexadecimal digits. Empty once `public` has replaced it.
-    #[serde(default, skip_serializing_if = "is_empty")]
-    #[serde(serialize_with = "Secret::serialize_exposed")]
-    pub(super) secret: Secret,
-    /// The public key derived from the secret, as 64 hexadecimal digits, or empty.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    /// The public key derived from the URL's secret, as 64 hexadecimal digits.
+    #[serde(default)]
     pub(super) public: String,
     pub(super) role: JoinRole,
     /// The number of boards that it admits; 0: any number.
@@ -76,47 +64,37 @@ pub(super) struct JoinToken {
     pub(super) cluster: String,
 }
 
-fn is_empty(secret: &Secret) -> bool {
-    secret.expose().is_empty()
-}
-
 /// A stored token with its id, lease and revision.
 pub(super) struct StoredToken {
     pub(super) id: String,
     pub(super) token: JoinToken,
     pub(super) lease: LeaseId,
-    mod_revision: Revision,
+    pub(super) mod_revision: Revision,
+    /// The stored value has the secret instead of the public key.
+    pub(super) is_legacy: bool,
 }
 
 impl JoinToken {
     pub(super) fn from_secret(secret: [u8; 16]) -> JoinToken {
-        JoinToken { secret: Secret::new(hex(secret)), ..JoinToken::default() }
+        let public = hex(JoinVerifier::from_secret(&secret).public_key);
+        JoinToken { public, ..JoinToken::default() }
     }
 
-    /// Returns what checks a joining board's proof: the public key, or else the secret. `None` if
-    /// neither is valid.
+    /// Returns what checks a joining board's proof, or `None` if the public key is invalid.
     pub(super) fn verifier(&self) -> Option<JoinVerifier> {
-        match from_hex(&self.public) {
-            Some(public) => Some(JoinVerifier::PublicKey(public)),
-            None => from_hex(self.secret.expose()).map(JoinVerifier::Secret),
-        }
+        Some(JoinVerifier { public_key: from_hex(&self.public)? })
     }
 
     fn is_used_up(&self) -> bool {
         self.uses > 0 && self.used >= self.uses
     }
 
-    fn has_secret(&self) -> bool {
-        matches!(self.verifier(), Some(JoinVerifier::Secret(_)))
+    fn decode(bytes: &[u8]) -> Option<JoinToken> {
+        let token: JoinToken = serde_json::from_slice(bytes).ok()?;
+        Some(JoinToken { public: legacy::public_key(bytes).unwrap_or(token.public), ..token })
     }
 
-    /// Returns the token with its secret replaced by the derived public key.
-    fn without_secret(self) -> JoinToken {
-        let Some(verifier) = self.verifier() else { return self };
-        JoinToken { secret: Secret::default(), public: hex(verifier.public_key()), ..self }
-    }
-
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).expect("a token serializes to JSON").into()
     }
 }
@@ -129,7 +107,7 @@ impl Joining {
         token: &JoinToken,
         lease: LeaseId,
     ) -> Result<(), Error> {
-        let mut token = token.clone().without_secret();
+        let mut token = token.clone();
         token.cluster = self.engine.identity().cluster.to_string();
 
         let key = token_key(id);
@@ -155,8 +133,7 @@ impl Joining {
     pub(super) async fn has_open_token(&self) -> Result<bool, Error> {
         let range = KeyRange::prefix(INVITATION_PREFIX.as_bytes());
         let rows = self.engine.internal_keys().read(range).await?;
-        let mut tokens =
-            rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
+        let mut tokens = rows.iter().filter_map(|row| JoinToken::decode(&row.value));
         Ok(tokens.any(|token| self.is_ours(&token) && !token.is_used_up()))
     }
 
@@ -168,38 +145,14 @@ impl Joining {
         let tokens = reader.filter_map(|row| {
             let id = row.key.strip_prefix(INVITATION_PREFIX.as_bytes())?;
             let id = str::from_utf8(id).ok()?.to_owned();
-            let token: JoinToken = serde_json::from_slice(row.value).ok()?;
+            let token = JoinToken::decode(row.value)?;
             if !self.is_ours(&token) {
                 return None;
             }
-            Some(StoredToken { id, token, lease: row.lease, mod_revision: row.rev.main })
+            let is_legacy = legacy::public_key(row.value).is_some();
+            Some(StoredToken { id, token, lease: row.lease, mod_revision: row.rev.main, is_legacy })
         });
         tokens.await
-    }
-
-    /// Replaces the secrets that early builds of 0.1.0 stored with public keys. Old revisions still
-    /// contain the secrets until the next compaction.
-    async fn strip_secrets(&self) -> Result<(), Error> {
-        for StoredToken { id, token, lease, mod_revision } in self.tokens().await? {
-            if !token.has_secret() {
-                continue;
-            }
-
-            let key = token_key(&id);
-            let unchanged = compare(&key, CompareValue::Mod(mod_revision));
-            let update = put(key, token.without_secret().encode(), lease);
-            match self.engine.internal_keys().txn(vec![unchanged], vec![update]).await {
-                // If the token was used concurrently, the next pass retries it.
-                Ok(_) | Err(Error::LeaseNotFound) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    async fn has_secrets(&self) -> Result<bool, Error> {
-        let tokens = self.tokens().await?;
-        Ok(tokens.iter().any(|stored| stored.token.has_secret()))
     }
 
     /// Whether the token belongs to this cluster, or to the cluster from whose data this one was
@@ -320,33 +273,9 @@ impl Joining {
         let slice = reader.next().await?;
         Ok(slice.rows.iter().find_map(|row| parse_member_id(row.value)))
     }
-
-    /// Background task that replaces stored secrets with public keys. It checks once each time
-    /// this member becomes leader.
-    pub(super) async fn strip_secrets_as_leader(&self) {
-        let is_due = || self.engine.view().is_leader();
-
-        loop {
-            self.engine.wait_on_ticks(is_due).await;
-
-            while is_due() {
-                if let Ok(false) = self.has_secrets().await {
-                    break;
-                }
-                if let Err(error) = self.strip_secrets().await {
-                    log::debug!(
-                        "cannot replace the stored invitation secrets with public keys yet: {error}"
-                    );
-                    Timer::after(RETRY_DELAY).await;
-                }
-            }
-
-            self.engine.wait_on_ticks(|| !self.engine.view().is_leader()).await;
-        }
-    }
 }
 
-fn token_key(id: &str) -> String {
+pub(super) fn token_key(id: &str) -> String {
     format!("{INVITATION_PREFIX}{id}")
 }
 
@@ -473,50 +402,38 @@ mod tests {
         });
     }
 
-    /// Covers a token stored by an early build of 0.1.0 and a newly stored token.
     #[test]
-    fn secrets_are_replaced_once_no_member_needs_them() {
+    fn a_stored_secret_is_replaced_by_its_public_key() {
         with_member(|member, _| async move {
             let joining = member.joining();
-            let engine = &joining.engine;
-            let cluster = engine.identity().cluster.to_string();
-            let token = JoinToken { cluster, ..JoinToken::from_secret([7; 16]) };
-            let old = put(token_key("old"), token.encode(), LeaseId::NONE);
-            assert_eq!(engine.internal_keys().txn(Vec::new(), vec![old]).await, Ok(true));
+            let cluster = joining.engine.identity().cluster;
+            let secret = hex([7; 16]);
+            let value = format!(
+                r#"{{"secret":"{secret}","role":"auto","uses":3,"used":1,"cluster":"{cluster}"}}"#
+            );
+            let old = put(token_key("old"), value.into_bytes().into(), LeaseId::NONE);
+            assert_eq!(joining.engine.internal_keys().txn(Vec::new(), vec![old]).await, Ok(true));
 
-            joining.store_token("new", &token, LeaseId::NONE).await.expect("the write succeeds");
-            joining.strip_secrets().await.expect("the write succeeds");
+            let read = async || joining.token("old").await.unwrap().expect("the token exists");
+            assert_eq!(read().await.token.verifier(), Some(JoinVerifier::from_secret(&[7; 16])));
 
-            let tokens = joining.tokens().await.expect("the read succeeds");
-            let known: Vec<_> =
-                tokens.iter().map(|stored| (&*stored.id, stored.token.verifier())).collect();
-            let public = Some(JoinVerifier::PublicKey(JoinVerifier::Secret([7; 16]).public_key()));
-            assert_eq!(known, [("new", public), ("old", public)]);
-            assert_eq!(joining.has_secrets().await, Ok(false));
+            while !joining.strip_secrets().await.expect("the write succeeds") {}
+            let StoredToken { token, is_legacy, .. } = read().await;
+            assert!(!is_legacy);
+            assert_eq!(token.verifier(), Some(JoinVerifier::from_secret(&[7; 16])));
+            assert_eq!((token.uses, token.used), (3, 1));
         });
     }
 
     #[test]
     fn the_stored_format_is_stable() {
-        let secret = [0x0f; 16];
         let token =
-            JoinToken { uses: 3, used: 1, cluster: "c".into(), ..JoinToken::from_secret(secret) };
-        let text = concat!(
-            r#"{"secret":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","#,
-            r#""role":"auto","uses":3,"used":1,"cluster":"c"}"#,
-        )
-        .as_bytes();
+            JoinToken { uses: 3, used: 1, cluster: "c".into(), ..JoinToken::from_secret([15; 16]) };
+        let public = &token.public;
+        let text =
+            format!(r#"{{"public":"{public}","role":"auto","uses":3,"used":1,"cluster":"c"}}"#);
 
-        assert_eq!(token.encode()[..], text[..], "the format of older versions");
-        assert_eq!(token.verifier(), Some(JoinVerifier::Secret(secret)));
-        assert_eq!(serde_json::from_slice::<JoinToken>(text).ok(), Some(token.clone()));
-
-        let stripped = token.without_secret();
-        let stored = String::from_utf8(stripped.encode().to_vec()).expect("text");
-        assert!(stored.starts_with(r#"{"public":""#) && !stored.contains("0f0f0f0f"), "{stored}");
-        let public = JoinVerifier::Secret(secret).public_key();
-        assert_eq!(stripped.verifier(), Some(JoinVerifier::PublicKey(public)));
-        assert_eq!(stripped.clone().without_secret(), stripped);
-        assert_eq!(serde_json::from_str::<JoinToken>(&stored).ok(), Some(stripped));
+        assert_eq!(token.encode()[..], *text.as_bytes());
+        assert_eq!(JoinToken::decode(text.as_bytes()), Some(token));
     }
 }

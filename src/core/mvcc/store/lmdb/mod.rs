@@ -18,8 +18,7 @@
 //! - Read transactions are not tied to threads (NOTLS), so any thread can open one.
 //! - Disk blocks are preallocated (`headroom_bytes`), so that a full disk is detected before a
 //!   commit. During a commit, LMDB would see a short write and report it as EIO.
-//! - LMDB's own locking is disabled (see `txn_lock`). The first 0.1.0 used it and left
-//!   DIR/lock.mdb, which is deleted.
+//! - LMDB's own locking is disabled (see `txn_lock`).
 //! - On btrfs, copy-on-write is disabled for the file. Otherwise even deletes would fail on a full
 //!   disk.
 //! - Kernel readahead is disabled, because lookups are scattered and memory is scarce.
@@ -57,6 +56,7 @@ use self::txn::{ReadTxn, TxnError, WriteTxn};
 pub(super) use self::txn_lock::{ReadGuard, TxnLock};
 use super::damage::pages::LiveInspection;
 use super::damage::set_aside;
+use super::state::migrate;
 use super::{
     Backend, CheckSource, CopyCheck, FileLock, Inspection, Snapshot, StoreError, Table, TxnBody,
     Usage,
@@ -146,11 +146,10 @@ impl Lmdb {
 
         copy::remove(dir)?;
         set_aside::remove_salvaged(dir)?;
-        // The first 0.1.0 (commit 952b495) left this file behind. Failing to delete it is harmless.
-        let _ = fs::remove_file(dir.join("lock.mdb"));
+        migrate::remove_lock_file(dir);
 
         disable_copy_on_write(dir);
-        // Values may be secrets, and older versions did not restrict the file permissions.
+        // Values may be secrets, and existing files may have other permissions.
         restrict_to_owner(dir);
         restrict_to_owner(&data_path(dir));
 

@@ -237,7 +237,7 @@ impl JoinAttempt<'_> {
 
         match self.receive(stream, JOIN_BYTES_MAX).await? {
             JoinFrame::Proof { mac, .. } => {
-                let key = JoinVerifier::Secret(*secret).public_key();
+                let key = JoinVerifier::from_secret(secret).public_key;
                 let is_valid = join_proof::verify_mac(&key, Role::Member, token, &exporter, &mac);
                 if is_valid { Ok(None) } else { Err(Cause::InvalidMemberProof) }
             }

@@ -64,7 +64,7 @@ enum ProofError {
     #[error("{0}")]
     Token(Box<dyn std::error::Error>),
     #[error(
-        "this board runs an older version than the cluster and cannot join. Upgrade Solder on \
+        "this board's version is too old to join the cluster. Upgrade Solder on \
          this board"
     )]
     OlderVersion,
@@ -196,7 +196,7 @@ impl JoinSession<'_> {
 
         let permit = self.shared.incoming.join_permits.try_acquire().ok_or(ProofError::Busy)?;
         let member_proof =
-            join_proof::compute_mac(&verifier.public_key(), Role::Member, token, exporter);
+            join_proof::compute_mac(&verifier.public_key, Role::Member, token, exporter);
         Ok(VerifiedJoin { handler, member_proof, _permit: permit })
     }
 

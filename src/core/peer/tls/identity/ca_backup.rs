@@ -7,13 +7,13 @@
 //!
 //!   # Keep this file secret: anyone who has it can admit boards to the cluster.
 //!   cluster: 8e9e05c52164694d
-//!   identity: 5be0cd19137e2179 ..  the cluster's random numbers; absent before version 0.3
+//!   identity: 5be0cd19137e2179 ..  the cluster's random numbers; optional
 //!   -----BEGIN CERTIFICATE-----    ca.crt
 //!   -----BEGIN PRIVATE KEY-----    ca.key
-//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 stops before it
+//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one
 //!   -----BEGIN PRIVATE KEY-----    https-ca.key
 //!   board: -----BEGIN PRIVATE ..   client.key and client-handovers.crt, if the board has them.
-//!                                  The prefix of each line hides them from older versions
+//!                                  The prefix of each line hides them from PEM parsers
 //! ```
 //!
 //! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose
@@ -175,8 +175,8 @@ impl CaBackup {
     ///
     /// The ID is derived from settings, so unrelated clusters can share it. An *identity* is a set
     /// of random numbers from the cluster's founder and members. It changes as members come and go,
-    /// so one common number is enough: {a, b} and {b, c} are the same cluster. Older versions
-    /// recorded no identity, and then the ID alone decides.
+    /// so one common number is enough: {a, b} and {b, c} are the same cluster. If either identity
+    /// is missing, the ID alone decides.
     pub fn belongs_to(&self, cluster: ClusterId, identity: &BTreeSet<u64>) -> bool {
         let is_unknown = self.cluster_identity.is_empty() || identity.is_empty();
         let shares_a_number = !self.cluster_identity.is_disjoint(identity);

@@ -11,7 +11,7 @@
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
 //! store reaches a voter's quota (see `quotas`), until an operator or `quota_recovery` clears it.
 //! CORRUPT is raised when the members' keys differ at a compaction, and nothing shows who is right.
-//! Only operators and older versions raise it for one member, which then rejects all requests.
+//! Only operators raise it for one member, which then rejects all requests.
 
 mod conditions;
 

@@ -24,8 +24,7 @@ const RECONNECTED_AFTER: Duration = Duration::from_secs(10);
 /// A report that is not repeated is dropped after this time.
 const REPORT_TTL: Duration = Duration::from_secs(30);
 
-/// A learner that does not respond to this many requests is promoted untested. Early builds of
-/// 0.1.0 never respond.
+/// A learner that does not respond to this many requests is promoted untested.
 const TEST_REQUESTS: u32 = 3;
 
 #[derive(Debug)]

@@ -17,8 +17,7 @@ pub(in crate::store::damage) struct Digest {
     sum: u64,
 }
 
-/// Indexed by `Table`. A table's digest is unknown after an older version has written to the
-/// database, until the next check.
+/// Indexed by `Table`. A table's digest is unknown after a migration, until the next check.
 pub(super) type TableDigests = [Option<Digest>; Table::ALL.len()];
 
 impl Digest {

@@ -7,7 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | `digest` | the digest of a set of rows |
-//! | `seal` | the stored digests, and whether an older version has made them obsolete |
+//! | `seal` | the stored digests, and whether they are obsolete |
 //! | `tracked_txn` | collects the changes of a transaction |
 //! | `ledger` | the digests in memory, which all writes and checks go through |
 //! | `scan` | the progress of a check |

@@ -6,13 +6,6 @@
 //!
 //! It is in `Table::Root`, whose page every commit writes anyway. That is not the page of `meta`,
 //! so each reveals an outdated copy of the other.
-//!
-//! Versions before 0.4 ignore the seal, and may have written data after a downgrade from 0.4:
-//!
-//! - Most of their transactions rewrite a row of `meta`, which then has a valid checksum but no
-//!   *stamp* (see `state`). Damage cannot cause that. The digests are then computed again.
-//! - Their other transactions only add or remove orphans, which the stored digests do not cover.
-//! - Their defragmentation changes no row.
 
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +46,7 @@ impl Seal {
         txn.put(Table::Root, ROW.as_bytes(), &format::encode_meta(ROW, self))
     }
 
-    /// Returns whether an older version has written to the database since it was sealed. A page
+    /// Returns whether rows without stamps are newer than the seal (see `state::migrate`). A page
     /// from before an upgrade has no stamps either, but it is behind the seal.
     pub(in crate::store::damage) fn is_obsolete(&self, meta: &Meta) -> bool {
         let position = |as_of: &Option<AppliedState>, progress: &GcProgress| {

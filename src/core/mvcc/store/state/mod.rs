@@ -13,10 +13,11 @@
 //! - `progress`: how far garbage collection has deleted compacted records.
 //! - `receive`: the progress of an incoming copy of another board's store, only until that copy is
 //!   complete.
-//! - `gap`: unused. Version 0.5 may have left it with an incomplete copy, and it ends with that copy.
 //!
-//! Each row ends with a *stamp*, one byte that its checksum covers. Versions before 0.4 ignore the
-//! stamp and write none, which shows that they have not updated the digests (`damage::integrity`).
+//! Each row ends with a *stamp*, one byte that its checksum covers. A row without it shows that the
+//! digests are out of date (see `migrate`).
+
+pub(super) mod migrate;
 
 use std::collections::BTreeSet;
 
@@ -43,7 +44,6 @@ const LINEAGE_ROW: &str = "lineage";
 const PARTIAL_APPLY_ROW: &str = "unfinished";
 const GC_PROGRESS_ROW: &str = "progress";
 const RECEIVE_MARK_ROW: &str = "receive";
-const GAP_ROW: &str = "gap";
 
 const STAMP: u8 = 1;
 
@@ -182,20 +182,6 @@ impl Meta {
         Ok(Some(value))
     }
 
-    /// Rewrites the rows if an older version has written any of them.
-    pub(super) fn stamp(&self, txn: &mut dyn Transaction) -> Result<(), StoreError> {
-        let Some(as_of) = self.as_of.as_ref().filter(|_| self.has_unstamped_row) else {
-            return Ok(());
-        };
-
-        if let Some(layout) = &self.layout {
-            put(txn, LAYOUT_ROW, layout)?;
-        }
-        put_as_of(txn, as_of)?;
-        put_progress(txn, &self.progress)?;
-        put_mark(txn, self.mark.as_ref())
-    }
-
     /// The position after which changes are orphans. There are none during a transfer.
     pub(super) fn orphans_after(&self) -> Option<KeyRev> {
         self.as_of.as_ref().filter(|_| self.mark.is_none()).map(AppliedState::last_change)
@@ -265,17 +251,6 @@ pub(super) fn put_layout(txn: &mut dyn Transaction) -> Result<(), StoreError> {
     put(txn, LAYOUT_ROW, &layout)
 }
 
-/// Updates the stored format version. Call this before writing any row that a reader of format 1
-/// (the first 0.1.0, commit 952b495) could not read.
-pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> {
-    if let Some(layout) = get::<Layout>(txn, LAYOUT_ROW)?
-        && layout.format < FORMAT
-    {
-        put(txn, LAYOUT_ROW, &Layout { format: FORMAT, ..layout })?;
-    }
-    Ok(())
-}
-
 /// Stores the state that the database represents once this transaction commits.
 pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AppliedState) -> Result<(), StoreError> {
     put(txn, STATE_ROW, &as_of.state)?;
@@ -301,7 +276,7 @@ pub(super) fn put_mark(
     match mark {
         Some(mark) => put(txn, RECEIVE_MARK_ROW, mark),
         None => {
-            txn.delete(Table::Meta, GAP_ROW.as_bytes())?;
+            migrate::delete_gap(txn)?;
             txn.delete(Table::Meta, RECEIVE_MARK_ROW.as_bytes())
         }
     }

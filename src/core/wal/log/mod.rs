@@ -13,10 +13,13 @@
 //!
 //! Opening and reading the WAL is in `recovery`. The last `impl` block only deals with damage.
 
+mod migrate;
+
 use std::mem;
 
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
+use self::migrate::WriteFormat;
 use super::PendingSegment;
 use super::batch::BATCH_HEADER_BYTES;
 use super::damage::{CheckStatus, Replacement, WalCheck};
@@ -66,18 +69,6 @@ pub struct Wal<D> {
     failed: Option<WalError>,
     /// Set while the files are damaged. The WAL has no segment until they are replaced.
     replacement: Option<Replacement>,
-}
-
-/// How a write treats the format of the current segment. A format 1 segment must not get commit
-/// marks, because the version that started it cannot read them.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum WriteFormat {
-    /// The segment has the current format.
-    Current,
-    /// The segment is old, so the write starts the next segment early.
-    Upgrade,
-    /// The segment is old and there is no spare, as on a full disk. The write omits its marks.
-    OldWithoutMarks,
 }
 
 /// The end of the WAL, where writing continues.
@@ -248,16 +239,6 @@ impl<D: Disk> Wal<D> {
             }
         }
         Ok(())
-    }
-
-    fn write_format(&self) -> WriteFormat {
-        if self.tail.header.version >= VERSION {
-            WriteFormat::Current
-        } else if self.usable_spares() > 0 {
-            WriteFormat::Upgrade
-        } else {
-            WriteFormat::OldWithoutMarks
-        }
     }
 
     /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into
@@ -451,31 +432,6 @@ impl<D: Disk> Wal<D> {
     /// Treats the current segment as full, so that the next batch starts a new segment.
     fn close_segment(&mut self) {
         self.tail.end = self.tail.header.segment_bytes.into();
-    }
-
-    /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
-    /// use it to check that its WALs are still readable.
-    pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
-        self.check_not_failed()?;
-        assert!(
-            !self.unsynced,
-            "a mark is written before batch {} is durable",
-            self.tail.next_batch
-        );
-        if self.tail.header.version < VERSION || self.segment_remaining() < BLOCK {
-            return Ok(());
-        }
-
-        let batches = self.pack(&[Record::Committed(committed)], WriteFormat::Current);
-        let mark = batches.first().expect("one record makes one batch");
-        let blocks = self.encode_batch(mark, &Membership::default());
-        let result = blocks.and_then(|blocks| self.write_blocks(&blocks));
-
-        match result {
-            // The mark is optional.
-            Err(WalError::Full { .. }) => Ok(()),
-            result => self.latch_error(result),
-        }
     }
 }
 
