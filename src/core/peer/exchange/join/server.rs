@@ -63,10 +63,7 @@ enum ProofError {
     Busy,
     #[error("{0}")]
     Token(Box<dyn std::error::Error>),
-    #[error(
-        "this board's version is too old to join the cluster. Upgrade Solder on \
-         this board"
-    )]
+    #[error("this board's version is too old to join the cluster. Upgrade Solder on this board")]
     OlderVersion,
     #[error(
         "the URL's secret does not match the token. Copy the whole URL, including everything \

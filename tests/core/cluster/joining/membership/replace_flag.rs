@@ -64,7 +64,6 @@ fn does_not_replace_a_running_or_unknown_member() {
     let url = lan.start_first_board_and_invite(&["--voters=3", REPLACE_OFFLINE_VOTERS_AFTER_5S]);
     lan.join(1, &url);
 
-    // Older versions of `solder join` match these texts, so they must not change.
     for (board, flag, severity, details) in [
         (2, "--replace=n2", "warning", "n2 is not replaced: n2 is running"),
         (3, "--replace=attic", "info", "no member was called attic"),
