@@ -152,6 +152,8 @@
 //! [`Client::watch`] returns raw events.
 
 pub mod client;
+#[doc(hidden)]
+pub mod internal;
 pub mod rpc;
 
 #[doc(inline)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::logging;
 use solder_base::types::{Bytes, KeyRange, hex};
 use solder_cli::{Format, Output, Report, Session, os_bytes};
-use solder_client::client::ErrorKind;
+use solder_client::internal::ErrorKind;
 use solder_process::{CliError, CliResult, ErrorCode, go, store};
 
 /// The table shows this much of a value.

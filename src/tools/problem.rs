@@ -13,6 +13,7 @@ use solder_base::signal::{Signal, returning};
 use solder_base::system::host_name;
 use solder_base::types::{Bytes, TASK_ERRORS_PREFIX};
 use solder_client::client::{Client, ClientError};
+use solder_client::internal::KeepAlive;
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
 use solder_process::{CliError, store};
 
@@ -105,7 +106,7 @@ impl ProblemReporter {
         client.put(&PutRequest { lease: id, ..put }).await?;
 
         let expired = async {
-            let mut keep_alive = client.keep_alive(id);
+            let mut keep_alive = KeepAlive::new(client, id);
             while keep_alive.next().await?.is_some() {}
             Ok(())
         };

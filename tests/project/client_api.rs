@@ -9,21 +9,16 @@ use std::hash::Hash;
 use std::ops::Deref;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
+use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, SupportedProtocolVersion};
-use solder::client::{Client, ClientError};
-use solder::rpc::*;
-use solder::tls::{ClientCertificate, Trust};
-use solder::types::{Bytes, NodeId};
+use solder_client::client::{Client, ClientError};
+use solder_client::rpc::*;
+use solder_client::tls::{ClientCertificate, Trust};
+use solder_client::types::{Bytes, NodeId};
 
 use super::files::{read, sources_without_tests};
 
-/// A released program, which must compile without any change.
-#[expect(dead_code)]
-#[path = "client_api_lamps.rs"]
-mod lamps;
-
-/// Compiles only if each request has this response. Evaluates to the paths of the requests.
+/// Compiles only if each request has this response. Evaluates to the names of the requests.
 macro_rules! pin_responses {
     ($check:ident: $($Request:ty => $Response:ty,)*) => {
         &[$({
@@ -40,10 +35,10 @@ async fn call<C: Call<Response = R>, R>(client: &Client, request: &C) -> Result<
 fn stream<C: StreamCall<Response = R>, R>() {}
 
 const CALLS: &[&str] = pin_responses! { call:
-    AccessEndRequest => AccessEndResponse,
-    AccessListRequest => TokenListResponse,
+    AccessListRequest => AccessListResponse,
     AccessNewRequest => AccessNewResponse,
     AccessOwnRequest => AccessOwnResponse,
+    AccessRevokeRequest => AccessRevokeResponse,
     AccessScopedRequest => AccessNewResponse,
     AlarmRequest => AlarmResponse,
     AuthDisableRequest => AuthChangeResponse,
@@ -87,9 +82,9 @@ const CALLS: &[&str] = pin_responses! { call:
     LeaseTimeToLiveRequest => LeaseTimeToLiveResponse,
     LockRequest => LockResponse,
     MemberAddRequest => MemberAddResponse,
-    MemberEndRequest => MemberEndResponse,
-    MemberListRequest => KnownMembersResponse,
+    MemberListRequest => MemberListResponse,
     MemberPromoteRequest => MemberPromoteResponse,
+    MemberRemoveRequest => MemberRemoveResponse,
     MemberRenewKeyOfRequest => MemberRenewKeyResponse,
     MemberRenewKeyRequest => MemberRenewKeyResponse,
     MemberUpdateRequest => MemberUpdateResponse,
@@ -102,17 +97,14 @@ const CALLS: &[&str] = pin_responses! { call:
     StatusRequest => StatusResponse,
     TxnRequest => TxnResponse,
     UnlockRequest => UnlockResponse,
-    v3_6::HashKVRequest => v3_6::HashKVResponse,
-    v3_6::StatusRequest => v3_6::StatusResponse,
 };
 
 const STREAMS: &[&str] = pin_responses! { stream:
-    FullSnapshotRequest => SnapshotResponse,
     HealthCheckRequest => HealthCheckResponse,
     LeaderRequest => LeaderResponse,
     LeaseKeepAliveRequest => LeaseKeepAliveResponse,
+    SnapshotRequest => SnapshotResponse,
     WatchRequest => WatchResponse,
-    v3_6::FullSnapshotRequest => v3_6::SnapshotResponse,
 };
 
 /// Returns the request types in the `calls!` blocks of a source file.
@@ -132,8 +124,8 @@ fn every_request_has_a_pinned_response_type() {
 
     for (path, code) in sources_without_tests("src/client") {
         for request in declared_requests(&code) {
-            // Two modules can have a request with the same name, so each pin counts once.
-            let pin = unmatched.iter().position(|pin| pin.rsplit("::").next() == Some(request));
+            // A request can be both a call and a stream, so each pin counts once.
+            let pin = unmatched.iter().position(|pin| *pin == request);
             let pin = pin.unwrap_or_else(|| panic!("pin {request} of {} here", path.display()));
             unmatched.remove(pin);
         }
@@ -160,7 +152,7 @@ fn exhaustive_messages(code: &str) -> Vec<&str> {
     names
 }
 
-/// A new field in an exhaustive message would need a second type.
+/// A new field in an exhaustive message would break programs.
 #[test]
 fn only_released_messages_are_exhaustive() {
     let released = read("tests/project/client_api.txt");
@@ -207,12 +199,10 @@ fn bytes_and_node_id_keep_their_api() {
 #[test]
 fn tls_types_keep_their_api() {
     type Certificates = Vec<CertificateDer<'static>>;
-    type Versions = &'static [&'static SupportedProtocolVersion];
     type Config = Result<ClientConfig, String>;
 
     pin_traits!(Trust: Clone + Debug + Eq);
     let _: fn(&Trust, Option<ClientCertificate>) -> Config = Trust::config;
-    let _: fn(&Trust, Option<ClientCertificate>, Versions) -> Config = Trust::config_with;
     let _: fn(ClientCertificate) -> (Certificates, PrivateKeyDer<'static>) = |pair| pair;
 
     let _: [fn(Certificates) -> Trust; 2] = [Trust::Authorities, Trust::Listed];
@@ -238,13 +228,4 @@ fn scalars_are_values() {
     pin_traits!(String: Value);
     pin_traits!(Bytes: Value);
     pin_traits!(SortTarget: Value);
-}
-
-/// Early releases documented these methods. They are hidden now, so rustdoc omits them.
-#[test]
-fn renamed_methods_keep_their_former_names() {
-    use solder::client::{Turn, Watch};
-
-    let _ = (Client::impatient, Client::of, Client::moves, Client::page);
-    let _ = (Client::page_of_led, Client::led_stream, Turn::elsewhere, Watch::patient);
 }

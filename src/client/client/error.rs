@@ -1,6 +1,6 @@
 //! The error types, and the gRPC status codes that callers act on.
 //!
-//! `ClientError` is a failed request. Released programs match all of its variants, so it cannot
+//! `ClientError` is a failed request. Programs may match all of its variants, so it cannot
 //! grow. `Error` adds everything else that can go wrong.
 
 use std::fmt;
@@ -8,7 +8,7 @@ use std::fmt;
 use solder_common::types::AuthError;
 
 use super::transport::ANOTHER_CA;
-use super::{ErrorClass, ErrorKind};
+use crate::internal::{ErrorClass, ErrorKind};
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ impl fmt::Display for ClientError {
 
 impl std::error::Error for ClientError {}
 
-pub(super) type Result<T, E = ClientError> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = ClientError> = std::result::Result<T, E>;
 
 fn outcome_warning(is_unknown: bool) -> &'static str {
     if is_unknown { ". The request may or may not have taken effect" } else { "" }
@@ -214,21 +214,6 @@ impl ClientError {
     /// The codes that a server can return for a request that has taken effect.
     pub(super) const INDEFINITE_CODES: [u32; 5] =
         [Self::CANCELED, Self::UNKNOWN, Self::DEADLINE_EXCEEDED, Self::INTERNAL, Self::UNAVAILABLE];
-
-    /// The cause of the error, where its variant and code are not specific enough.
-    #[doc(hidden)]
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            ClientError::Refused { message, .. } => ErrorKind::of_message(message),
-            ClientError::Unreachable(attempts) => {
-                let reasons: Vec<&str> =
-                    attempts.iter().map(|(_, reason)| reason.as_str()).collect();
-                ErrorKind::of_connections(&reasons)
-            }
-            ClientError::Broken { what, .. } => ErrorKind::of_connections(&[what]),
-            ClientError::DeadlineExceeded | ClientError::TooLarge { .. } => ErrorKind::Other,
-        }
-    }
 
     /// Returns true if waiting may help. Unlike `is_transient`, that includes a member that is busy
     /// or has given up, and excludes a cluster that has been replaced by one with another CA.

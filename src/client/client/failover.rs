@@ -19,11 +19,12 @@ use super::error::Result;
 use super::retry::RetryPolicy;
 use super::trace::{self, TRACE_HEADER};
 use super::transport::ANOTHER_CA;
-use super::{Client, ClientError, Endpoint, Fault, Options, Stream};
+use super::{Client, ClientError, Endpoint, Options, Stream};
+use crate::internal::Fault;
 use crate::rpc::{self, Call, Kind, Message, Target, Value};
 
 /// etcd's request metadata that makes a call fail immediately if there is no leader.
-const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
+pub(crate) const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
 const HTTP_OK: u16 = 200;
 
@@ -53,16 +54,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn call<C: Call>(&self, request: &C) -> Result<C::Response> {
-        self.call_target(C::TARGET, request).await
-    }
-
-    /// Like `call`, but the caller chooses the target and the response type.
-    pub(super) async fn call_target<R: Message + Value>(
-        &self,
-        target: Target,
-        message: &impl Value,
-    ) -> Result<R> {
-        self.send_message(target, message).await.map_err(|fault| fault.error)
+        self.send_message(C::TARGET, request).await.map_err(|fault| fault.error)
     }
 
     pub(super) async fn send_message<R: Message + Value>(
@@ -100,31 +92,7 @@ impl Client {
         self.shared.tracer.get().copied().filter(|_| path.starts_with("/v3/kv/"))
     }
 
-    /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may
-    /// have side effects.
-    #[doc(hidden)]
-    pub async fn request_text(&self, method: &str, path: &str) -> Result<String> {
-        let timeout = self.options.command_timeout;
-        let response = self.fetch_text(method, path, &[], timeout, RetryPolicy::Never).await;
-        response.map_err(|fault| fault.error)
-    }
-
-    /// Like `request_text`, but fails over after errors such as a missing leader. `timeout` is the
-    /// timeout per endpoint. A GET is retried after any transient error. Other methods are retried
-    /// only if the server rejected the request as unavailable.
-    #[doc(hidden)]
-    pub async fn request_text_with_failover(
-        &self,
-        method: &str,
-        path: &str,
-        timeout: Duration,
-    ) -> Result<String> {
-        let retry =
-            if method == "GET" { RetryPolicy::IfTransient } else { RetryPolicy::IfUnavailable };
-        self.fetch_text(method, path, &[], timeout, retry).await.map_err(|fault| fault.error)
-    }
-
-    pub(super) async fn fetch_text(
+    pub(crate) async fn fetch_text(
         &self,
         method: &str,
         path: &str,
@@ -241,26 +209,13 @@ impl Client {
         }
     }
 
-    /// Returns the certificate chain of the first reachable endpoint, in DER.
-    #[doc(hidden)]
-    pub async fn certificates(&self) -> Result<Vec<Vec<u8>>> {
+    pub(crate) async fn peer_certificates(&self) -> Result<Vec<Vec<u8>>> {
         let connection = self.open_connection(&mut self.candidates()).await?;
         Ok(connection.transport.peer_certificates())
     }
 
     /// Opens a stream at the first reachable endpoint.
-    #[doc(hidden)]
-    pub async fn stream(&self, path: &str, body: &[u8]) -> Result<Stream> {
-        self.stream_with(path, &[], body).await
-    }
-
-    /// Opens a stream that ends when the member loses its leader, so that the caller can fail over.
-    #[doc(hidden)]
-    pub async fn stream_requiring_leader(&self, path: &str, body: &[u8]) -> Result<Stream> {
-        self.stream_with(path, &[REQUIRE_LEADER], body).await
-    }
-
-    async fn stream_with(
+    pub(crate) async fn stream_with(
         &self,
         path: &str,
         headers: &[(&str, &str)],

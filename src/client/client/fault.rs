@@ -2,10 +2,10 @@
 //!
 //! etcd's codes do not say that, because a timeout and a missing leader are both UNAVAILABLE. So
 //! Solder names the [`ErrorClass`] in a header of each error response. The class is derived from
-//! the message only for etcd and for older versions, which lack that header.
+//! the message only for etcd and proxies, which lack that header, and for a bare [`ClientError`].
 
-use super::error_kind::is_unavailable;
-use super::{ClientError, ErrorKind};
+use super::ClientError;
+use crate::internal::{ErrorKind, is_unavailable};
 
 /// What has become of a failed request. Only an `Unconfirmed` request may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +62,6 @@ impl ErrorClass {
 
         match error.kind() {
             _ if is_unavailable(message) => ErrorClass::Unavailable,
-            ErrorKind::BoardOffline => ErrorClass::BoardOffline,
-            ErrorKind::BlockedByLimit => ErrorClass::BlockedByLimit,
             ErrorKind::HttpStatus(429) => ErrorClass::Unavailable,
             // A proxy can return any status from 500 on after it has forwarded the request.
             ErrorKind::HttpStatus(..500) => ErrorClass::Rejected,

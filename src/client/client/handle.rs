@@ -26,17 +26,17 @@ pub struct Client {
     pub(super) options: Arc<Options>,
     /// How long `retrying` waits for an outage to end.
     pub(super) timeout: Duration,
-    pub(super) mode: CallMode,
-    pub(super) shared: Arc<Shared>,
+    pub(crate) mode: CallMode,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// How one clone of a client sends its requests.
 #[derive(Clone, Default)]
-pub(super) struct CallMode {
+pub(crate) struct CallMode {
     /// Calls fail immediately when there is no leader, instead of waiting for one.
-    pub(super) requires_leader: bool,
+    pub(crate) requires_leader: bool,
     /// The timeout of a call grows with the bytes that it transfers.
-    pub(super) is_bulk: bool,
+    pub(crate) is_bulk: bool,
     /// A call does not time out while its response keeps arriving.
     pub(super) allows_slow_link: bool,
     /// Calls end at this time, even if they have not tried all endpoints.
@@ -46,10 +46,10 @@ pub(super) struct CallMode {
 }
 
 /// What concurrent calls and clones share.
-pub(super) struct Shared {
+pub(crate) struct Shared {
     pool: Mutex<Pool>,
     /// Receives the timeline of each KV call, if tracing is enabled.
-    pub(super) tracer: OnceLock<fn(&str)>,
+    pub(crate) tracer: OnceLock<fn(&str)>,
     pub(super) watch_stream: SharedStream,
     follower_reads: Semaphore,
 }
@@ -91,24 +91,18 @@ impl Client {
     }
 
     /// The options with the endpoints that the client knows now.
-    pub(super) fn current_options(&self) -> Options {
+    pub(crate) fn current_options(&self) -> Options {
         let endpoints = self.pool().all().iter().map(|it| Endpoint::clone(it)).collect();
         Options { endpoints, ..self.options().clone() }
     }
 
-    pub(super) fn pool(&self) -> MutexGuard<'_, Pool> {
+    pub(crate) fn pool(&self) -> MutexGuard<'_, Pool> {
         self.shared.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The endpoint that the next call tries first.
     pub(super) fn current_endpoint(&self) -> Arc<Endpoint> {
         self.pool().current().clone()
-    }
-
-    /// The number of failovers: how often the preferred endpoint has changed.
-    #[doc(hidden)]
-    pub fn failover_count(&self) -> u64 {
-        self.pool().failovers()
     }
 
     /// Fails over to the next endpoint, unless that has happened since `failover_count` returned
@@ -136,37 +130,8 @@ impl Client {
         task.await
     }
 
-    /// Asks the server to trace all later KV calls, and passes each timeline to `tracer`.
-    #[doc(hidden)]
-    pub fn trace_with(&self, tracer: fn(&str)) {
-        self.shared.tracer.get_or_init(|| tracer);
-    }
-
-    /// Returns a client with the same options whose calls fail immediately if the member knows of
-    /// no leader.
-    #[doc(hidden)]
-    pub fn failing_without_leader(&self) -> Client {
-        Client::new(self.current_options()).requiring_leader()
-    }
-
-    /// Returns a client with the same options that uses only this endpoint.
-    #[doc(hidden)]
-    pub fn for_endpoint(&self, endpoint: &Endpoint) -> Client {
-        let options = Options { endpoints: vec![endpoint.clone()], ..self.options().clone() };
-        let mut client = Client::new(options);
-        client.mode.requires_leader = self.mode.requires_leader;
-        client
-    }
-
-    /// Allows extra time for large requests and responses, so that they also get through a slow
-    /// link.
-    #[doc(hidden)]
-    pub fn for_bulk_transfers(self) -> Client {
-        self.with_mode(|mode| mode.is_bulk = true)
-    }
-
     /// Like `failing_without_leader`, but shares this client's connections.
-    pub(super) fn requiring_leader(&self) -> Client {
+    pub(crate) fn requiring_leader(&self) -> Client {
         self.with_mode(|mode| mode.requires_leader = true)
     }
 
@@ -180,7 +145,7 @@ impl Client {
         self.with_mode(|mode| mode.deadline = Instant::now().checked_add(timeout))
     }
 
-    pub(super) fn with_mode(&self, change: impl FnOnce(&mut CallMode)) -> Client {
+    pub(crate) fn with_mode(&self, change: impl FnOnce(&mut CallMode)) -> Client {
         let mut client = self.clone();
         change(&mut client.mode);
         client

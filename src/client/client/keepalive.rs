@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 
-use super::{Client, ClientError, Health, within};
+use super::{Client, ClientError, Health};
+use crate::internal::within;
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.
@@ -27,15 +28,12 @@ pub struct KeepAlive<'a> {
     health: Health,
 }
 
-impl Client {
-    /// Prepares to renew a lease. Nothing is sent until `next` or `once` is called.
-    #[doc(hidden)]
-    pub fn keep_alive(&self, lease: i64) -> KeepAlive<'_> {
-        KeepAlive { client: self, lease, expires_at: None, renew_at: None, health: Health::quiet() }
-    }
-}
-
 impl<'a> KeepAlive<'a> {
+    /// Prepares to renew a lease. Nothing is sent until `next` or `once` is called.
+    pub fn new(client: &'a Client, lease: i64) -> Self {
+        KeepAlive { client, lease, expires_at: None, renew_at: None, health: Health::quiet() }
+    }
+
     /// For a lease that was just granted. `requested` is when the grant was requested.
     pub(super) fn granted(
         client: &'a Client,
@@ -44,7 +42,7 @@ impl<'a> KeepAlive<'a> {
         ttl: Duration,
         health: &Health,
     ) -> Self {
-        let mut keep_alive = KeepAlive { health: health.clone(), ..client.keep_alive(lease) };
+        let mut keep_alive = KeepAlive { health: health.clone(), ..KeepAlive::new(client, lease) };
         keep_alive.record_renewal(requested, ttl);
         keep_alive
     }

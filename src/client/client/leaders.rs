@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, VecDeque};
 use solder_common::types::{Bytes, KeyRange};
 
 use super::follow::canceled;
-use super::{Client, ClientError, FollowStep, Follower};
+use super::{Client, ClientError};
+use crate::internal::{FollowStep, Follower};
 use crate::rpc::{
     KeyValue, LeaderResponse, RangeRequest, ResponseHeader, WatchCreateRequest, WatchResponse,
 };
 
-/// The successive leaders of an election. `Client::leaders` creates it.
+/// The successive leaders of an election.
 pub struct Leaders<'a> {
     client: &'a Client,
     range: KeyRange,
@@ -27,12 +28,11 @@ pub struct Leaders<'a> {
     ready: VecDeque<LeaderResponse>,
 }
 
-impl Client {
+impl<'a> Leaders<'a> {
     /// Observes the leaders of an election, starting with the current leader.
-    #[doc(hidden)]
-    pub fn leaders(&self, name: &[u8]) -> Leaders<'_> {
+    pub fn new(client: &'a Client, name: &[u8]) -> Self {
         Leaders {
-            client: self,
+            client,
             range: KeyRange::prefix(&[name, b"/"].concat()),
             follower: None,
             candidates: BTreeMap::new(),
@@ -41,9 +41,7 @@ impl Client {
             ready: VecDeque::new(),
         }
     }
-}
 
-impl Leaders<'_> {
     /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {

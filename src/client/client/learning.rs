@@ -16,7 +16,7 @@ use async_io::Timer;
 
 use super::handle::{CallMode, Shared};
 use super::{Client, ClientError, Endpoint, Error, Options, background};
-use crate::rpc::{KnownMembersResponse, MemberListRequest};
+use crate::rpc::{MemberListRequest, MemberListResponse};
 
 /// Each unreachable address delays a call during an outage. This many cover every voter.
 const LEARNED_ENDPOINTS_MAX: usize = 8;
@@ -76,7 +76,7 @@ impl Learner {
     }
 
     /// Gives the client one usable endpoint for each member.
-    async fn learn(&self, client: &Client, mut list: KnownMembersResponse) {
+    async fn learn(&self, client: &Client, mut list: MemberListResponse) {
         let cluster_id = list.header.unwrap_or_default().cluster_id;
         list.members.retain(|member| member.client_urls != self.aliases);
         list.members.sort_by_key(|member| member.is_learner);

@@ -18,7 +18,8 @@ use solder_common::types::Bytes;
 use super::error::Result;
 use super::lease::ttl_seconds;
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Error, Health, Turn, background, within};
+use super::{Client, ClientError, Error, Health, background};
+use crate::internal::{Turn, within};
 use crate::rpc::KeyValue;
 
 /// A lock that only one client holds at a time. [`Client::lock`] acquires it.
@@ -203,7 +204,7 @@ impl LockTask {
     /// Queues with a new lease, and returns when the handle is dropped or the task gives up. Fails
     /// only if the lock was not acquired.
     async fn queue_once(&self) -> Result<()> {
-        let turn = self.client.turn(&self.name, Bytes::new(), self.ttl_s).await?;
+        let turn = Turn::new(&self.client, &self.name, Bytes::new(), self.ttl_s).await?;
         let turn = turn.reporting_to(&self.status.health);
 
         let lost = async { Err(turn.lost().await) };

@@ -24,53 +24,46 @@ mod background;
 mod body;
 mod builder;
 mod connection;
-#[doc(hidden)]
-mod cursor;
-mod devices;
-mod diagnose;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+pub(crate) mod cursor;
+pub(crate) mod devices;
 mod endpoint;
 mod entry;
 mod error;
-#[doc(hidden)]
-mod error_kind;
 mod events;
-mod failover;
-#[doc(hidden)]
-mod fault;
+pub(crate) mod failover;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+pub(crate) mod fault;
 mod follow;
-#[doc(hidden)]
-mod follower;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+pub(crate) mod follower;
 mod handle;
 mod head;
 mod health;
-mod history;
-mod keepalive;
+pub(crate) mod history;
+pub(crate) mod keepalive;
 mod kv;
-mod leaders;
+pub(crate) mod leaders;
 mod learning;
 mod lease;
 mod lock;
+mod maintenance;
 mod options;
-#[doc(hidden)]
-mod plain;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+pub(crate) mod plain;
 mod pool;
 mod response;
 mod retry;
-mod services;
+pub(crate) mod services;
 mod shared_watch;
 mod stream;
 mod tls_stream;
-mod trace;
+pub(crate) mod trace;
 mod transaction;
 mod transport;
-mod turn;
+pub(crate) mod turn;
 mod watch;
 mod watch_position;
-
-// The documentation lists methods in the order of their modules, so etcd's many calls come last.
-mod calls;
-mod compat;
-mod former_names;
 
 pub use self::builder::{Addresses, ClientBuilder};
 pub use self::connection::Keepalive;
@@ -92,22 +85,4 @@ pub use self::stream::Stream;
 pub use self::transaction::Transaction;
 pub use self::transport::Security;
 pub use self::watch::Watch;
-#[doc(hidden)]
-pub use self::{
-    cursor::{RangeCursor, is_retryable},
-    devices::TICKET_HEADER,
-    error_kind::ErrorKind,
-    failover::{reason, within},
-    fault::{ErrorClass, Fault},
-    follower::{FollowStep, Follower},
-    history::Seen,
-    keepalive::KeepAlive,
-    leaders::Leaders,
-    plain::{
-        PlainAnswer, PlainError, PlainHead, PlainRequest, ask_plain, ask_status, send_for_head,
-        send_plain, send_plain_as,
-    },
-    services::{BoardError, REGISTRANT_HEADER, RawListing, ServiceBoard, TemporaryInstance},
-    trace::TRACE_HEADER,
-    turn::{Turn, equal},
-};
+pub(crate) use self::{error::Result, failover::REQUIRE_LEADER, retry::RetryPolicy};

@@ -10,7 +10,8 @@ use solder_common::signal::within;
 
 use super::connection::{Connection, Request};
 use super::failover::reason;
-use super::{Endpoint, ErrorKind, Keepalive};
+use super::{Endpoint, Keepalive};
+use crate::internal::ErrorKind;
 
 /// Limits the memory that a server can make the client use for a response.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;

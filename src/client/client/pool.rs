@@ -11,7 +11,7 @@ use super::connection::Connection;
 /// A board serves few connections, so most of them are closed after a burst of concurrent calls.
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 4;
 
-pub(super) struct Pool {
+pub(crate) struct Pool {
     /// Two endpoints can have the same URL and different addresses, so the pointer identifies each.
     endpoints: Vec<Arc<Endpoint>>,
     given_count: usize,
@@ -32,7 +32,7 @@ impl Pool {
         &self.endpoints[self.current]
     }
 
-    pub(super) fn failovers(&self) -> u64 {
+    pub(crate) fn failovers(&self) -> u64 {
         self.failovers
     }
 

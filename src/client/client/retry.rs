@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use async_io::Timer;
 
+use super::Client;
 use super::error::Result;
-use super::{Client, ErrorClass, ErrorKind, Fault};
+use crate::internal::{ErrorClass, ErrorKind, Fault};
 use crate::rpc::{Call, Kind};
 
 /// The delay before trying another endpoint.
@@ -54,7 +55,7 @@ impl Client {
 /// The errors after which a request is repeated at the next endpoint. A request that may have taken
 /// effect never is.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum RetryPolicy {
+pub(crate) enum RetryPolicy {
     Never,
     /// For a call of the v3 API: after a rejection for lack of space, since other boards may have
     /// space. A read is also repeated after a transient error.

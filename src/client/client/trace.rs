@@ -1,12 +1,13 @@
 //! The client side of `--trace`: asks the server for the timeline of each KV call.
 //!
 //! A *timeline* lists the steps that the server took for a request. It arrives in a response
-//! header, as a JSON array of lines. Older servers ignore the request for it.
+//! header, as a JSON array of lines. etcd ignores the request for it.
 
 use std::time::Duration;
 
+use super::ClientError;
 use super::connection::Connection;
-use super::{ClientError, Fault};
+use crate::internal::Fault;
 
 /// The header that requests a timeline, and that carries it in the response.
 pub const TRACE_HEADER: &str = "Solder-Trace";
@@ -48,7 +49,7 @@ fn take_timeline(connection: &mut Connection) -> Option<Vec<String>> {
 
 fn missing_timeline_reason(result: &Result<Vec<u8>, Fault>) -> &'static str {
     match result.as_ref().map_err(|fault| &fault.error) {
-        Ok(_) => "this server cannot trace. It runs etcd or an older version of Solder",
+        Ok(_) => "this server cannot trace. It may run etcd",
         Err(ClientError::Refused { .. }) => {
             "this server cannot trace, or it rejected the credential"
         }

@@ -16,7 +16,7 @@
 //!
 //! A `Turn` is one client's place in that queue. The caller uses it as follows:
 //!
-//! 1. `Client::turn` grants the lease.
+//! 1. `Turn::new` grants the lease.
 //! 2. The caller polls `lost` from now on. It returns only if the lease, and so the lock, is lost.
 //! 3. `wait` returns when the lock is acquired.
 //! 4. `end` releases the lock.
@@ -33,7 +33,8 @@ use solder_common::signal::{Signal, returning};
 use solder_common::types::{Bytes, KeyRange};
 
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Health, KeepAlive, lease};
+use super::{Client, ClientError, Health, lease};
+use crate::internal::KeepAlive;
 use crate::rpc::{
     Compare, CompareOperand, CompareResult, CompareTarget, LeaseGrantRequest, PutRequest,
     RangeRequest, RangeResponse, RequestOp, ResponseOp, SortOrder, SortTarget, TxnRequest,
@@ -89,18 +90,17 @@ struct FoundKey {
     read_revision: i64,
 }
 
-impl Client {
+impl<'a> Turn<'a> {
     /// Grants a dedicated lease of `ttl_s` seconds, and returns a `Turn` with which to queue for a
     /// lock or an election. The key is not created until `Turn::wait` is called.
-    #[doc(hidden)]
-    pub async fn turn(
-        &self,
+    pub async fn new(
+        client: &'a Client,
         name: &[u8],
         value: Bytes,
         ttl_s: i64,
-    ) -> Result<Turn<'_>, ClientError> {
+    ) -> Result<Turn<'a>, ClientError> {
         let requested = Instant::now();
-        let granted = self.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
+        let granted = client.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
         let lease = granted.id;
         let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
 
@@ -109,7 +109,7 @@ impl Client {
         let key = [&queue.key[..], lease_hex.as_bytes()].concat().into();
 
         Ok(Turn {
-            client: self,
+            client,
             lease,
             ttl,
             requested,
@@ -122,9 +122,7 @@ impl Client {
             health: Health::quiet(),
         })
     }
-}
 
-impl Turn<'_> {
     pub(super) fn reporting_to(self, health: &Health) -> Self {
         Turn { health: health.clone(), ..self }
     }
@@ -158,26 +156,22 @@ impl Turn<'_> {
     }
 
     /// The earliest time at which the lease can expire, unless it is renewed.
-    #[doc(hidden)]
     pub fn expires_at(&self) -> Instant {
         *self.expires_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The time at which `lost` returns, unless the lease is renewed.
-    #[doc(hidden)]
     pub fn gives_up_at(&self) -> Instant {
         self.expires_at() - self.ttl / SAFETY_MARGIN_DIVISOR
     }
 
     /// Returns when the lease has been renewed.
-    #[doc(hidden)]
     pub async fn renewed(&self) {
         self.renewed.notified().await;
     }
 
     /// Returns as soon as `key`, which is attached to the lease, is deleted. `lost` notices a
     /// revoked lease only at the next renewal, and never notices a deleted key.
-    #[doc(hidden)]
     pub async fn deleted(&self, key: &Bytes) -> ClientError {
         loop {
             match self.watch_own_key(key).await {
@@ -347,7 +341,6 @@ impl Turn<'_> {
     }
 
     /// Returns when the lease has been renewed after a failover to another endpoint.
-    #[doc(hidden)]
     pub async fn failed_over(&self) -> Result<(), ClientError> {
         self.failed_over.notified().await;
         Ok(())

@@ -14,7 +14,8 @@ use async_io::Timer;
 
 use super::shared_watch::Subscription;
 use super::watch_position::ResumePosition;
-use super::{Client, ClientError, ErrorKind, Health, Seen, Stream};
+use super::{Client, ClientError, Health, Stream};
+use crate::internal::{ErrorKind, Seen};
 use crate::rpc;
 use crate::rpc::{
     EventType, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -91,8 +92,7 @@ impl<'a> Watch<'a> {
 
     /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called
     /// at the start of each outage.
-    #[doc(hidden)]
-    pub fn retry_from_start(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
+    pub(super) fn retry_from_start(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
         self.is_established = true;
         self.on_disconnect = Some(on_disconnect);
         self
@@ -100,8 +100,7 @@ impl<'a> Watch<'a> {
 
     /// For a watch that follows a read: makes the first connection check the history against
     /// `seen`, too.
-    #[doc(hidden)]
-    pub fn after(self, seen: Seen) -> Watch<'a> {
+    pub(super) fn after(self, seen: Seen) -> Watch<'a> {
         Watch { seen, ..self }
     }
 

@@ -17,8 +17,9 @@ calls! {
     "/v3/cluster/access" = Write CLUSTER.Access: AccessNewRequest => AccessNewResponse;
     "/v3/cluster/access/scoped" = Write CLUSTER.AccessScoped:
         AccessScopedRequest => AccessNewResponse;
-    "/v3/cluster/access/list" = Read CLUSTER.AccessList: AccessListRequest => TokenListResponse;
-    "/v3/cluster/access/revoke" = Write CLUSTER.AccessRevoke: AccessEndRequest => AccessEndResponse;
+    "/v3/cluster/access/list" = Read CLUSTER.AccessList: AccessListRequest => AccessListResponse;
+    "/v3/cluster/access/revoke" = Write CLUSTER.AccessRevoke:
+        AccessRevokeRequest => AccessRevokeResponse;
     "/v3/cluster/access/own" = Read CLUSTER.AccessOwn: AccessOwnRequest => AccessOwnResponse;
 }
 
@@ -35,9 +36,6 @@ message! { exhaustive:
 
     /// Creates an access token that has several prefixes, or that switches devices. The token can
     /// do only what the request lists.
-    ///
-    /// This is a separate call, because an older server would ignore new fields in
-    /// `AccessNewRequest`, and create a token without limits.
     pub struct AccessScopedRequest {
         name: String = 1,
         /// The token may read and write the keys with these prefixes, which are plain text.
@@ -68,22 +66,6 @@ message! { exhaustive:
     /// An access token that is still valid. Its secret is returned only when the token is created.
     pub struct AccessStatus {
         name: String = 1,
-        read_only: bool = 2,
-        prefix: Bytes = 3,
-        /// The remaining seconds; -1: it does not expire.
-        ttl: i64 = 4 "TTL",
-    }
-
-    pub struct AccessListResponse {
-        header: Option<ResponseHeader> = 1,
-        accesses: Vec<AccessStatus> = 2,
-    }
-
-    /// An access token that is still valid. Its secret is returned only when the token is created.
-    ///
-    /// The current form of `AccessStatus`. Servers before version 0.4 send only its fields.
-    pub struct TokenStatus {
-        name: String = 1,
         /// The token can change nothing.
         read_only: bool = 2,
         /// The token's only prefix. If one prefix cannot express its rights, a description of them.
@@ -99,33 +81,21 @@ message! { exhaustive:
         granted_ttl: i64 = 8 "grantedTTL",
     }
 
-    pub struct TokenListResponse {
+    pub struct AccessListResponse {
         header: Option<ResponseHeader> = 1,
-        accesses: Vec<TokenStatus> = 2,
+        accesses: Vec<AccessStatus> = 2,
         /// The names of the tokens that were revoked most recently.
         revoked: Vec<String> = 3,
     }
 
-    pub struct AccessRevokeRequest {
-        name: String = 1,
-    }
-
-    pub struct AccessRevokeResponse {
-        header: Option<ResponseHeader> = 1,
-    }
-
     /// Revokes an access token.
-    ///
-    /// The current form of `AccessRevokeRequest`. It is a separate type, because adding a field
-    /// would break programs that name every field of the old type. `AccessEndResponse` exists for
-    /// the same reason.
-    pub struct AccessEndRequest {
+    pub struct AccessRevokeRequest {
         name: String = 1,
         /// Remove the wires that the response lists.
         wires: bool = 2,
     }
 
-    pub struct AccessEndResponse {
+    pub struct AccessRevokeResponse {
         header: Option<ResponseHeader> = 1,
         /// The wires to outputs that the token could control, regardless of which client created
         /// them. They keep working unless the request set `wires`.

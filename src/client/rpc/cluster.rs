@@ -16,13 +16,13 @@ calls! {
     "/v3/cluster/member/add" = Write CLUSTER.MemberAdd:
         MemberAddRequest => MemberAddResponse;
     "/v3/cluster/member/remove" = Write CLUSTER.MemberRemove:
-        MemberEndRequest => MemberEndResponse;
+        MemberRemoveRequest => MemberRemoveResponse;
     "/v3/cluster/member/update" = Write CLUSTER.MemberUpdate:
         MemberUpdateRequest => MemberUpdateResponse;
     "/v3/cluster/member/promote" = Write CLUSTER.MemberPromote:
         MemberPromoteRequest => MemberPromoteResponse;
     "/v3/cluster/member/list" = Read CLUSTER.MemberList:
-        MemberListRequest => KnownMembersResponse;
+        MemberListRequest => MemberListResponse;
     "/v3/cluster/member/renew-key" = Write CLUSTER.MemberRenewKey:
         MemberRenewKeyRequest => MemberRenewKeyResponse;
     "/v3/cluster/member/renew-key-of" = Write CLUSTER.MemberRenewKeyOf:
@@ -40,32 +40,16 @@ calls! {
 }
 
 message! { exhaustive:
+    /// A member of the cluster.
     pub struct Member {
         id: u64 = 1 "ID",
         name: String = 2,
         peer_urls: Vec<String> = 3 "peerURLs",
         client_urls: Vec<String> = 4 "clientURLs",
         is_learner: bool = 5 "isLearner",
-    }
-
-    /// A member of the cluster.
-    ///
-    /// The current form of `Member` in `/v3/cluster/member/list`. It is a separate type, because
-    /// adding a field would break programs that name every field of `Member`.
-    pub struct KnownMember {
-        id: u64 = 1 "ID",
-        name: String = 2,
-        peer_urls: Vec<String> = 3 "peerURLs",
-        client_urls: Vec<String> = 4 "clientURLs",
-        is_learner: bool = 5 "isLearner",
-        /// The SHA-256 of the board's public key for HTTPS clients, in hexadecimal. Empty if
-        /// unknown.
+        /// The SHA-256 of the board's public key for HTTPS clients, in hexadecimal. Only the member
+        /// list has it, and only if the board has published it.
         https_key: String = 1001 "httpsKey",
-    }
-
-    pub struct KnownMembersResponse {
-        header: Option<ResponseHeader> = 1,
-        members: Vec<KnownMember> = 2,
     }
 
     /// Adds a member to the cluster.
@@ -80,27 +64,15 @@ message! { exhaustive:
         members: Vec<Member> = 3,
     }
 
-    pub struct MemberRemoveRequest {
-        id: u64 = 1 "ID",
-    }
-
-    pub struct MemberRemoveResponse {
-        header: Option<ResponseHeader> = 1,
-        members: Vec<Member> = 2,
-    }
-
     /// Removes a member from the cluster.
-    ///
-    /// The current form of `MemberRemoveRequest`. It is a separate type for the same reason as
-    /// `KnownMember`.
-    pub struct MemberEndRequest {
+    pub struct MemberRemoveRequest {
         id: u64 = 1 "ID",
         /// Set if the board's SD card was stolen. Also revokes all invitations. The member may
         /// already be removed.
         stolen: bool = 1001,
     }
 
-    pub struct MemberEndResponse {
+    pub struct MemberRemoveResponse {
         header: Option<ResponseHeader> = 1,
         members: Vec<Member> = 2,
         /// The invitations with which the removed board could join again. If `stolen` was set, they
@@ -208,8 +180,8 @@ message! { exhaustive:
 message! {
     pub struct ClusterIdentityResponse {
         header: Option<ResponseHeader> = 1,
-        /// Changes when the cluster is restored. 0 if the cluster was founded with a static list of
-        /// several members, or by an older version.
+        /// Changes when the cluster is restored. 0 if the cluster has no identity, as when it was
+        /// founded with a static list of several members.
         identity: u64 = 2,
     }
 }
@@ -220,8 +192,7 @@ message! { exhaustive:
 
     pub struct ClusterPositionsResponse {
         header: Option<ResponseHeader> = 1,
-        /// Every member except the leader. Empty if there is no leader, or if the leader runs
-        /// version 0.1.
+        /// Every member except the leader. Empty if there is no leader.
         positions: Vec<MemberPosition> = 2,
     }
 

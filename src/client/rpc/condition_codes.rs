@@ -9,7 +9,7 @@
 pub struct Code {
     pub(super) name: &'static str,
     pub(super) severity: &'static str,
-    pub(super) fix: &'static str,
+    pub(crate) fix: &'static str,
 }
 
 /// Declares a `Code` constant for each entry, and the lists of them. Entries are grouped by
@@ -25,8 +25,7 @@ macro_rules! codes {
         pub const ALL: &[(&str, &str)] = &[$($(($name, stringify!($severity)),)*)*];
 
         /// The name and the usual fix of every code.
-        #[doc(hidden)]
-        pub const FIXES: &[(&str, &str)] = &[$($(($name, $fix),)*)*];
+        pub(crate) const FIXES: &[(&str, &str)] = &[$($(($name, $fix),)*)*];
     };
 }
 
@@ -233,8 +232,6 @@ codes! {
         KEY_INVALID = "key-invalid":
             "write a valid value to the key. If there are too many keys, delete some with `solder \
              del KEY`",
-        OTHER = "other":
-            "read the details, and upgrade the board",
     }
     info {
         NO_FAILOVER = "no-failover":

@@ -7,7 +7,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use solder_common::types::{NodeId, notes};
 
 use super::ResponseHeader;
 pub use super::condition_codes::*;
@@ -44,15 +43,6 @@ message! {
     }
 }
 
-/// The start of each status note that has a specific code.
-const NOTE_PREFIXES: [(&str, Code); 5] = [
-    (notes::NO_LEADER, NO_LEADER),
-    (notes::WAITING_FOR, FORMING),
-    (notes::MISSING_VOTERS, BOARD_OFFLINE),
-    (notes::SENDING, SENDING_STORE),
-    ("--discovery is ignored", DISCOVERY_IGNORED),
-];
-
 impl ConditionsResponse {
     pub fn new(header: ResponseHeader, conditions: Vec<Condition>) -> ConditionsResponse {
         ConditionsResponse { header: Some(header), conditions }
@@ -60,18 +50,6 @@ impl ConditionsResponse {
 }
 
 impl Code {
-    /// What to do in the usual case.
-    #[doc(hidden)]
-    pub fn fix(self) -> &'static str {
-        self.fix
-    }
-
-    /// Like [`Code::with`], with the usual fix.
-    #[doc(hidden)]
-    pub fn report(self, details: impl Into<String>) -> Condition {
-        self.with(details, self.fix)
-    }
-
     /// Creates a condition whose subject is the cluster.
     pub fn with(self, details: impl Into<String>, fix: impl Into<String>) -> Condition {
         Condition {
@@ -119,38 +97,9 @@ impl Condition {
             DATA_CONFLICT,
         ])
     }
-
-    /// Lowers the severity of an error that has no effect yet.
-    #[doc(hidden)]
-    pub fn into_warning(self) -> Condition {
-        Condition { severity: "warning".to_owned(), ..self }
-    }
-
-    /// Makes a board the subject of the condition.
-    #[doc(hidden)]
-    pub fn about_board(self, id: NodeId, name: String) -> Condition {
-        Condition { subject: name, member: id.to_string(), ..self }
-    }
-
-    /// Sets the subject to a device, service or task.
-    #[doc(hidden)]
-    pub fn about(self, subject: String) -> Condition {
-        Condition { subject, ..self }
-    }
-
-    /// Converts a status note to a condition. Early 0.2.0 and older report only such sentences.
-    #[doc(hidden)]
-    pub fn from_note(note: &str) -> Condition {
-        for (prefix, code) in NOTE_PREFIXES {
-            if note.starts_with(prefix) {
-                return code.with(note, "");
-            }
-        }
-        OTHER.with(note, "")
-    }
 }
 
-/// One line for logs, error messages and the `notes` of a status.
+/// One line for logs and error messages.
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.details)?;

@@ -91,23 +91,6 @@ impl<'a> KeyValueAt<'a> {
         self.put_after_value(out);
     }
 
-    /// Writes the protobuf form up to the bytes of the value, for a caller that sends them itself.
-    #[doc(hidden)]
-    pub fn put_before_value(&self, out: &mut Writer) {
-        out.given_bytes(1, self.key);
-        out.given(2, self.create_revision as u64);
-        out.given(3, self.mod_revision as u64);
-        out.given(4, self.version as u64);
-        if !self.value.is_empty() {
-            out.begin(5, self.value.len());
-        }
-    }
-
-    #[doc(hidden)]
-    pub fn put_after_value(&self, out: &mut Writer) {
-        out.given(6, self.lease as u64);
-    }
-
     /// The number of bytes that `write` produces.
     pub fn written_bytes(&self) -> usize {
         let mut without_value = Vec::new();

@@ -9,8 +9,7 @@
 
 use solder_common::types::Bytes;
 
-use super::conditions::FORMING;
-use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader};
+use super::{AlarmAction, AlarmType, DowngradeAction, ResponseHeader};
 
 calls! {
     "/v3/maintenance/alarm" = Write MAINTENANCE.Alarm:
@@ -31,7 +30,7 @@ calls! {
 
 calls! { streams:
     "/v3/maintenance/snapshot" = ServerStream MAINTENANCE.Snapshot:
-        FullSnapshotRequest => SnapshotResponse;
+        SnapshotRequest => SnapshotResponse;
 }
 
 message! { exhaustive:
@@ -66,9 +65,12 @@ message! { exhaustive:
         errors: Vec<String> = 8,
         db_size_in_use: i64 = 9 "dbSizeInUse",
         is_learner: bool = 10 "isLearner",
-        /// The member's conditions as sentences, for clients of early 0.2.0 or earlier. Solder
-        /// extension.
-        notes: Vec<String> = 1001,
+        /// The etcd version whose data model the store has.
+        storage_version: String = 11 "storageVersion",
+        /// The member's storage quota in bytes.
+        db_size_quota: i64 = 12 "dbSizeQuota",
+        downgrade_info: Option<DowngradeInfo> = 13 "downgradeInfo",
+        // The number 1001 is reserved.
         /// How much the board writes to its SD card. Absent until it has run long enough to
         /// measure. Solder extension.
         wear: Option<Wear> = 1002,
@@ -81,20 +83,11 @@ message! { exhaustive:
     }
 }
 
-impl StatusResponse {
-    /// The note that says why the cluster commits nothing. New programs should use
-    /// `Client::conditions`.
-    pub fn undecided(&self) -> Option<&str> {
-        self.find_note(Condition::blocks_writes)
-    }
-
-    /// The note that says how many boards a new cluster still waits for.
-    pub fn founding(&self) -> Option<&str> {
-        self.find_note(|condition| condition.is(FORMING))
-    }
-
-    fn find_note(&self, predicate: impl Fn(&Condition) -> bool) -> Option<&str> {
-        self.notes.iter().map(String::as_str).find(|note| predicate(&Condition::from_note(note)))
+message! {
+    /// The state of etcd's downgrade procedure, which Solder never enables.
+    pub struct DowngradeInfo {
+        enabled: bool = 1,
+        target_version: String = 2 "targetVersion",
     }
 }
 
@@ -123,15 +116,15 @@ message! { exhaustive:
         header: Option<ResponseHeader> = 1,
         hash: u32 = 2,
         compact_revision: i64 = 3,
+        /// The last revision that the hash includes.
+        hash_revision: i64 = 4,
     }
-
-    pub struct SnapshotRequest {}
 
     /// Downloads a snapshot of the store.
     ///
-    /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority`
-    /// is a valid proof from `CaBackup::proof`. Solder extension.
-    pub struct FullSnapshotRequest {
+    /// The snapshot includes the cluster's invitations if `authority`, a Solder extension, is a
+    /// valid proof from `CaBackup::proof`.
+    pub struct SnapshotRequest {
         authority: Bytes = 1001,
     }
 
@@ -139,6 +132,8 @@ message! { exhaustive:
         header: Option<ResponseHeader> = 1,
         remaining_bytes: u64 = 2,
         blob: Bytes = 3,
+        /// The etcd version whose data model the store has. The snapshot has Solder's own format.
+        version: String = 4,
     }
 
     /// Transfers the leadership to another voter.

@@ -13,11 +13,11 @@
 use serde::Deserializer;
 use serde::de::MapAccess;
 
-use super::item_limit::{TooManyItems, count_item};
 use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
-use super::schema::Schema;
 use super::visitor::{self, JsonMember};
 use super::write;
+use crate::internal::item_limit::{TooManyItems, count_item};
+use crate::internal::schema::Schema;
 
 /// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
 pub trait Message: Default {
@@ -103,7 +103,7 @@ pub trait Value: Sized {
     /// Writes the value in its protobuf form, even if it is zero.
     fn put_wire(&self, _number: u32, _out: &mut Writer) {}
 
-    #[doc(hidden)]
+    /// Describes the type for Solder's OpenAPI document.
     fn api_schema() -> Schema {
         Schema::Opaque
     }

@@ -43,7 +43,6 @@ mod enums;
 mod failure;
 mod health;
 mod invite;
-mod item_limit;
 mod kv;
 mod lease;
 mod lock;
@@ -54,11 +53,8 @@ pub mod proto;
 mod read;
 mod relay;
 mod scalar;
-#[doc(hidden)]
-pub mod schema;
 #[cfg(test)]
 mod tests;
-pub mod v3_6;
 mod visitor;
 mod watch;
 mod write;
@@ -73,14 +69,12 @@ pub use enums::*;
 pub use failure::{Failure, StreamMessage};
 pub use health::{HealthCheckRequest, HealthCheckResponse};
 pub use invite::*;
-#[doc(hidden)]
-pub use item_limit::with_item_limit;
 pub use kv::*;
 pub use lease::*;
 pub use lock::*;
 pub use maintenance::*;
 pub use message::{Form, Message, Value};
-pub use read::{Documents, ParseError, decode, decode_into};
+pub use read::{Documents, ParseError, decode};
 pub use relay::*;
 pub use watch::*;
 pub use write::{encode, encode_as, encode_into, integer, key, member, text};

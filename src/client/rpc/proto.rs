@@ -89,34 +89,25 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
+impl<'a> Nested<'a> {
+    pub(crate) fn outermost(bytes: &'a [u8]) -> Nested<'a> {
+        Nested { bytes, depth: 0 }
+    }
+}
+
 /// Decodes a message from its protobuf form.
 pub fn decode<M: Message>(bytes: &[u8]) -> Result<M, Malformed> {
     let mut message = M::default();
-    decode_into(&mut message, bytes)?;
+    merge(&mut message, Nested::outermost(bytes))?;
     Ok(message)
 }
 
-/// Like `decode`, but fills an empty message.
-#[doc(hidden)]
-pub fn decode_into(message: &mut impl Message, bytes: &[u8]) -> Result<(), Malformed> {
-    merge(message, Nested { bytes, depth: 0 })
-}
-
 /// Reads each encoded field into `message`.
-pub(super) fn merge(message: &mut impl Message, encoded: Nested<'_>) -> Result<(), Malformed> {
+pub(crate) fn merge(message: &mut impl Message, encoded: Nested<'_>) -> Result<(), Malformed> {
     visit_fields(encoded, |number, wire| message.merge_field(number, wire).map(drop))
 }
 
-/// Passes the number and value of each field to `visit`, for a message that has no type here.
-#[doc(hidden)]
-pub fn read_fields<'a>(
-    bytes: &'a [u8],
-    visit: &mut dyn FnMut(u32, Wire<'a>) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
-    visit_fields(Nested { bytes, depth: 0 }, visit)
-}
-
-fn visit_fields<'a>(
+pub(crate) fn visit_fields<'a>(
     encoded: Nested<'a>,
     mut visit: impl FnMut(u32, Wire<'a>) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {

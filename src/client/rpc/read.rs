@@ -60,15 +60,6 @@ pub fn decode<M: Message + Value>(mut body: &[u8]) -> Result<M, ParseError> {
     Ok(message.unwrap_or_default())
 }
 
-/// Like `decode`, but replaces `message`. An empty body leaves it unchanged.
-#[doc(hidden)]
-pub fn decode_into(message: &mut impl Value, mut body: &[u8]) -> Result<(), ParseError> {
-    if let Some(decoded) = read_next(&mut body)? {
-        *message = decoded;
-    }
-    Ok(())
-}
-
 /// Iterates over concatenated JSON messages, which whitespace may separate. Stops after the first
 /// error.
 pub struct Documents<'a, M> {

@@ -29,7 +29,7 @@ message! {
         header: Option<ResponseHeader> = 1,
         /// For `HEALTH`: the active alarms.
         alarms: Vec<AlarmMember> = 2,
-        /// For `HEALTH`: the member's conditions.
+        /// For `HEALTH` and `STATUS`: the member's conditions.
         conditions: Vec<Condition> = 3,
         status: Option<StatusResponse> = 4,
         hash: Option<HashKVResponse> = 5,

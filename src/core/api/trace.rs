@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use serde_json::json;
-use solder_client::client::TRACE_HEADER;
+use solder_client::internal::TRACE_HEADER;
 use solder_cluster::auth::Need;
 use solder_http::{Closed, Exchange};
 

@@ -7,7 +7,8 @@ use std::{fmt, io};
 use serde_json::json;
 use solder_base::logging::{hide_secrets, with_member_names};
 use solder_base::types::{AuthError, Error, UNKNOWN_OUTCOME, append_reason};
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::ClientError;
+use solder_client::internal::ErrorKind;
 
 use super::store::DEADLINE_EXCEEDED;
 use super::systemd::server_down;

@@ -9,7 +9,8 @@ use std::io;
 use clap::ValueEnum;
 use serde::Serialize;
 use solder_base::types::AuthError;
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::ClientError;
+use solder_client::internal::ErrorKind;
 use solder_config::ConfigError;
 use solder_wal::WalError;
 
@@ -154,8 +155,6 @@ impl ErrorCode {
             ErrorKind::NoLeader
             | ErrorKind::UnhealthyCluster
             | ErrorKind::NotEnoughStartedMembers => ErrorCode::NoQuorum,
-            ErrorKind::BoardOffline => ErrorCode::BoardOffline,
-            ErrorKind::BlockedByLimit => ErrorCode::BlockedByLimit,
             ErrorKind::PeerUrlExists => ErrorCode::AlreadyExists,
             ErrorKind::MessageTooLarge => ErrorCode::InvalidInput,
             _ => return None,

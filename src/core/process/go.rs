@@ -5,7 +5,7 @@ use std::num::IntErrorKind;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-pub use solder_client::client::reason;
+pub use solder_client::internal::reason;
 use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 /// Go's short escapes: the letters after the backslash, and the bytes that they stand for.

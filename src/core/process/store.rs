@@ -2,8 +2,9 @@
 //! `queue`.
 
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::client::{Client, ClientError, ErrorKind, Stream, equal};
-pub use solder_client::client::{RangeCursor, is_retryable};
+use solder_client::client::{Client, ClientError, Stream};
+use solder_client::internal::{ErrorKind, equal};
+pub use solder_client::internal::{RangeCursor, is_retryable};
 use solder_client::rpc::{
     self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest,
     RangeRequest, RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest,

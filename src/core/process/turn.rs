@@ -6,7 +6,7 @@ use async_io::Timer;
 use async_signal::Signals;
 use futures_lite::StreamExt as _;
 use futures_lite::future::or;
-use solder_client::client::Turn;
+use solder_client::internal::Turn;
 
 use crate::{CliError, CliResult, ErrorCode};
 

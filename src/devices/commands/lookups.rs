@@ -56,7 +56,7 @@ pub(super) async fn warn_if_open_ended(prefix: &str, session: &Session) {
 
 /// Returns a member's outputs that were on at their last report.
 async fn outputs_on(member: u64, session: &Session) -> CliResult<Vec<String>> {
-    let list = session.client.member_list(&Default::default()).await?;
+    let list = session.client.known_members().await?;
     let Some(board) = list.members.iter().find(|it| it.id == member) else { return Ok(Vec::new()) };
     let prefix = format!("{}/", board.name);
 

@@ -17,7 +17,7 @@ use solder_api::codec::text::{bad_request, missing, read_text, send_line};
 use solder_api::codec::{ApiResult, HandlerResult, query};
 use solder_api::lists::{List, ListKind};
 use solder_base::types::KeyRange;
-use solder_client::client::REGISTRANT_HEADER;
+use solder_client::internal::REGISTRANT_HEADER;
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
 use solder_service_runtime::views::{SHORT_LIST_INSTANCES_MAX, listing};

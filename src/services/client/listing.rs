@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use solder_base::types::KeyRange;
 use solder_cli::Session;
-use solder_client::client::RawListing;
+use solder_client::internal::RawListing;
 use solder_client::rpc::RangeResponse;
 use solder_process::{CliError, CliResult};
 use solder_service_runtime::{

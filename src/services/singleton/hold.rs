@@ -16,6 +16,7 @@ use smol::LocalExecutor;
 use smol::channel::{self, Sender};
 use solder_base::signal::{Signal, returning, within};
 use solder_client::client::ClientError;
+use solder_client::internal::KeepAlive;
 use solder_client::rpc::KeyValue;
 use solder_process::store;
 
@@ -183,7 +184,7 @@ impl Tasks<'_> {
     async fn renew_once(&self) -> Result<bool, ClientError> {
         let client = &self.singleton.client;
         // On a slow network, there is no time for one request after the other.
-        let keep_alive = client.keep_alive(self.lock.lease);
+        let keep_alive = KeepAlive::new(client, self.lock.lease);
         let (key, renewal) = zip(store::get(client, &self.lock.key, 0), keep_alive.once()).await;
         Ok(key?.is_some() && renewal?.ttl > 0)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use solder_base::signal::{join_all, within};
 use solder_base::system::{host_name, is_own_address};
 use solder_client::client::{Client, ClientError, Endpoint};
-use solder_client::rpc::{KnownMember, KnownMembersResponse};
+use solder_client::rpc::{Member, MemberListResponse};
 use solder_cluster::board::service_address;
 
 /// A name server that hangs must not keep the board out of the lock's queue.
@@ -18,7 +18,7 @@ const LOOKUPS_MAX: usize = 8;
 #[derive(Default)]
 pub(super) struct OwnBoard {
     /// `None` on a machine that uses the server of another board.
-    member: Option<KnownMember>,
+    member: Option<Member>,
     other_urls: Vec<String>,
     other_addresses: Vec<IpAddr>,
 }
@@ -67,7 +67,7 @@ impl OwnBoard {
 }
 
 /// Asks the server on this machine. If there are other endpoints, that server may be down.
-async fn local_member_list(client: &Client) -> Result<Option<KnownMembersResponse>, ClientError> {
+async fn local_member_list(client: &Client) -> Result<Option<MemberListResponse>, ClientError> {
     let endpoints = &client.options().endpoints;
 
     for endpoint in endpoints {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use std::{env, fs};
 
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use solder_client::client::{Client, ClientError, within};
+use solder_client::client::{Client, ClientError};
+use solder_client::internal::within;
 use solder_client::rpc::LeaseRevokeRequest;
 
 use super::error::Result;

@@ -17,7 +17,8 @@ use futures_lite::future::or;
 use sd_notify::NotifyState;
 use solder_base::input;
 use solder_base::signal::{returning, within};
-use solder_client::client::{Client, Turn};
+use solder_client::client::Client;
+use solder_client::internal::Turn;
 use solder_client::rpc::KeyValue;
 use solder_process::child;
 use solder_service_runtime::SingletonKeys;
@@ -186,7 +187,7 @@ impl<'a> Singleton<'a> {
         // Registering comes second, because the lease proves that the cluster accepts writes.
         let board = reporter.board.as_bytes().into();
         let ttl_s = input::ceil_seconds(self.settings.limits.ttl);
-        let turn = self.client.turn(lock.as_bytes(), board, ttl_s).await?;
+        let turn = Turn::new(&self.client, lock.as_bytes(), board, ttl_s).await?;
         within(REQUEST_TIMEOUT, reporter.register(&last_error)).await;
 
         Ok((reporter, turn))

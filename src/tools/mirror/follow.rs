@@ -17,7 +17,8 @@ use std::{mem, slice};
 
 use futures_lite::future::poll_once;
 use solder_base::signal;
-use solder_client::client::{ClientError, within};
+use solder_client::client::ClientError;
+use solder_client::internal::within;
 use solder_client::rpc::{EventType, KeyValue, RangeRequest, WatchResponse};
 use solder_process::store::{self, ChangeStream};
 

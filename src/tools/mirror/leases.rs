@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use solder_client::client::{Stream, within};
+use solder_client::client::Stream;
+use solder_client::internal::within;
 use solder_client::rpc::{
     self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
     StreamCall as _,

@@ -4,7 +4,8 @@
 //! or the target with `--to`.
 
 use solder_base::types::AuthError;
-use solder_client::client::{Client, ErrorKind, Options};
+use solder_client::client::{Client, Options};
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::AuthenticateRequest;
 
 use super::{MirrorResult, OnSide as _, Side};

@@ -7,7 +7,8 @@
 use std::cell::Cell;
 
 use solder_base::types::{AuthError, Bytes, KeyRange};
-use solder_client::client::{Client, ClientError, ErrorKind, Options};
+use solder_client::client::{Client, ClientError, Options};
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::{RangeRequest, ResponseHeader};
 use solder_process::{CliError, ErrorCode, store};
 

@@ -22,7 +22,8 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use solder_base::input;
 use solder_base::signal::{Signal, returning, sleep_until};
 use solder_base::types::Bytes;
-use solder_client::client::{ClientError, Turn};
+use solder_client::client::ClientError;
+use solder_client::internal::Turn;
 use solder_process::backoff::RECONNECT;
 use solder_process::child::Child;
 use solder_process::{CliError, CliResult, ErrorCode, child, go, store, turn};
@@ -165,7 +166,7 @@ impl Worker<'_> {
     async fn process_one(&self) -> Result<(), WorkerError> {
         let waiters = format!("{QUEUES}{}/{}", self.queue.name, KeyKind::Workers.segment());
         let ttl_s = input::ceil_seconds(self.options.ttl).max(1);
-        let turn = self.queue.client.turn(waiters.as_bytes(), Bytes::new(), ttl_s);
+        let turn = Turn::new(self.queue.client, waiters.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
 
         let lease = LeaseState { turn: &turn, is_lost: Cell::new(false), changed: Signal::new() };

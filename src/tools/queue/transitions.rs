@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use solder_base::{input, system};
-use solder_client::client::equal;
+use solder_client::internal::equal;
 use solder_client::rpc::{Compare, CompareOperand, CompareTarget, KeyValue, RequestOp, TxnRequest};
 use solder_process::store::{self, delete, mod_revision_is, put};
 

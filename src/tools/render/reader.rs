@@ -7,7 +7,6 @@ use async_io::block_on;
 use memchr::memmem;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError};
-use solder_client::rpc::MemberListRequest;
 use solder_process::go;
 use solder_process::store::{RangeCursor, range_at};
 
@@ -199,7 +198,7 @@ impl KeyReader {
 }
 
 fn fetch_member_names(client: &Client) -> Vec<String> {
-    match block_on(client.member_list(&MemberListRequest::default())) {
+    match block_on(client.known_members()) {
         Ok(list) => list.members.into_iter().map(|member| member.name).collect(),
         Err(_) => Vec::new(),
     }

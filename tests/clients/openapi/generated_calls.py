@@ -141,7 +141,7 @@ class GeneratedClient(unittest.TestCase):
         self.assertEqual(devices_command.sync("kitchen/lamp", client=guest, body="off").state, "off")
         self.assertEqual(kv_put.sync(client=guest, body=models.PutRequest(key=encode("a"))).code, PERMISSION_DENIED)
 
-        cluster_access_revoke.sync(client=self.client, body=models.AccessEndRequest(name="guest"))
+        cluster_access_revoke.sync(client=self.client, body=models.AccessRevokeRequest(name="guest"))
         self.assert_rejected(guest, UNAUTHENTICATED)
 
     def assert_rejected(self, client: Any, code: int) -> None:

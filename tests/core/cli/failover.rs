@@ -74,9 +74,10 @@ fn does_not_retry_a_write_with_an_unknown_outcome() {
 #[test]
 fn a_definite_error_gets_no_advice_about_endpoints() {
     let message = "n3 did not respond within 5 s, so the command was withdrawn";
-    let error = json!({ "error": message, "code": 4, "message": message });
+    let body = json!({ "error": message, "code": 4, "message": message }).to_string();
+    let error = Reply::ClassifiedError { status: 504, class: "board-offline", body };
     // Any request that the command sends gets this error. Eight replies are more than it needs.
-    let server = MockServer::with_replies(vec![Reply::error(504, error); 8]);
+    let server = MockServer::with_replies(vec![error; 8]);
 
     let stderr = cli_with_endpoints(&[server.address, free_address()]).fails("gpio set n3/lamp on");
 
@@ -84,8 +85,8 @@ fn a_definite_error_gets_no_advice_about_endpoints() {
 }
 
 /// Both members advertise the same loopback client URL, which leads to `hall`. When `hall` responds
-/// in place of `shed`, the command asks `hall` to relay the request, but `hall` is too old for
-/// that. The mock server replaces `PORT` with its own port.
+/// in place of `shed`, the command asks `hall` to relay the request, but `hall` lacks that call,
+/// as etcd does. The mock server replaces `PORT` with its own port.
 #[test]
 fn endpoint_status_does_not_attribute_a_response_to_another_member() {
     let member = |id: &str, name: &str| {
@@ -104,6 +105,8 @@ fn endpoint_status_does_not_attribute_a_response_to_another_member() {
         Reply::ok(json!({ "header": header })),
         // The status requests for both members arrive at `hall`.
         Reply::ok(hall_status.clone()),
+        // The conditions of `hall`.
+        Reply::ok(json!({ "header": header })),
         Reply::ok(hall_status),
         // The request to relay.
         Reply::error(404, json!({ "code": 5, "message": "Not Found" })),

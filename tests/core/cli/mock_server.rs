@@ -18,6 +18,9 @@ use test_support::{Cli, wait};
 pub(crate) enum Reply {
     /// Sends this status and body. `127.0.0.1:PORT` in the body becomes the server's address.
     Response { status: u16, body: String },
+    /// Sends this status and body, and names the class of the error as Solder does.
+    #[cfg(feature = "gpio")]
+    ClassifiedError { status: u16, class: &'static str, body: String },
     /// Sends these chunks of a streamed body, and closes the connection before the body has ended.
     BrokenStream(Vec<String>),
     /// Sends these chunks of a streamed body, and keeps the connection open.
@@ -110,6 +113,11 @@ fn serve_connection(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Resul
                 let body = body.replace("127.0.0.1:PORT", &address);
                 let length = body.len();
                 write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{body}")?;
+            }
+            #[cfg(feature = "gpio")]
+            Reply::ClassifiedError { status, class, body } => {
+                let headers = format!("Solder-Error: {class}\r\nContent-Length: {}", body.len());
+                write!(stream, "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n{body}")?;
             }
             Reply::BrokenStream(chunks) => return begin_stream(stream, &chunks),
             Reply::OpenStream(chunks) => {

@@ -6,8 +6,8 @@
 
 use serde_json::{Map, Value, json};
 use solder_api::CallInfo;
+use solder_client::internal::schema::{ObjectSchema, Schema};
 use solder_client::rpc::Kind;
-use solder_client::rpc::schema::{ObjectSchema, Schema};
 
 use super::builders::{Annotate as _, JSON, base64, reference, response, schema_ref};
 use super::errors::{ErrorFormat, error_responses};

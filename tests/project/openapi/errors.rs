@@ -3,8 +3,8 @@
 //! these names.
 
 use serde_json::{Value, json};
+use solder_client::internal::schema::Schema;
 use solder_client::rpc;
-use solder_client::rpc::schema::Schema;
 
 use super::builders::{
     Annotate as _, JSON, TEXT, reference, response, schema_ref, string, text_response,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use solder_client::internal::FIXES;
 use solder_client::rpc::conditions;
 use test_support::golden;
 
@@ -42,7 +43,7 @@ fn conditions_page_is_up_to_date() {
 #[test]
 fn each_troubleshooting_entry_has_the_fix_of_its_code() {
     let guide = read(GUIDE);
-    let fixes: BTreeMap<&str, &str> = conditions::FIXES.iter().copied().collect();
+    let fixes: BTreeMap<&str, &str> = FIXES.iter().copied().collect();
 
     let mut paragraphs = Vec::new();
     let mut fix = None;

@@ -21,9 +21,10 @@ use solder_common::types;
 
 use super::{Device, is_offline};
 use crate::client::retry::RetryPolicy;
-use crate::client::{Client, ClientError, Endpoint, Error, ErrorClass, Fault};
+use crate::client::{Client, ClientError, Endpoint, Error};
+use crate::internal::{ErrorClass, Fault};
 
-/// The header in which a command carries its ticket. Older versions ignore it.
+/// The header in which a command carries its ticket.
 pub const TICKET_HEADER: &str = "Solder-Ticket";
 
 /// The longest wait while both boards respond. A device can be a slow external program.
@@ -48,8 +49,7 @@ struct TicketResponse {
 impl Device {
     /// Sends a command or withdraws it, and returns the body of the response. It tries each board
     /// at most once. `extra_time` extends the timeout.
-    #[doc(hidden)]
-    pub async fn request(
+    pub(crate) async fn send(
         &self,
         method: &str,
         parameters: &[(&str, &str)],
@@ -97,8 +97,7 @@ impl Device {
         }
     }
 
-    /// Returns `None` if the request is rejected. The board is then too old, or will also reject
-    /// the command.
+    /// Returns `None` if the request is rejected. The board will then also reject the command.
     async fn ticket(&self) -> Result<Option<String>, Fault> {
         let timeout = self.client.options().command_timeout;
         let path = "/devices?ticket";

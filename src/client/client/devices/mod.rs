@@ -76,14 +76,14 @@ impl Client {
 
     /// Returns the states of all devices that the client may read, by name.
     pub async fn devices(&self) -> Result<BTreeMap<String, DeviceState>, Error> {
-        let reading = self.retrying(Kind::Read, |client| async move { client.get_devices().await });
+        let reading =
+            self.retrying(Kind::Read, |client| async move { client.read_all_states().await });
         let list: DeviceList = parse(self, &reading.await.map_err(|fault| fault.error)?)?;
         Ok(list.devices.into_iter().map(|(name, state)| (name, state.into())).collect())
     }
 
     /// Returns the body of `GET /devices`.
-    #[doc(hidden)]
-    pub async fn get_devices(&self) -> Result<String> {
+    pub(crate) async fn read_all_states(&self) -> Result<String> {
         self.read_states("/devices", has_offline_device).await
     }
 
@@ -177,7 +177,7 @@ impl Device {
     /// ```
     pub async fn state(&self) -> Result<DeviceState, Error> {
         self.check_name()?;
-        let read = |client| async move { self.through(client).get().await };
+        let read = |client| async move { self.through(client).read_state().await };
         self.parse_state(self.client.retrying(Kind::Read, read).await.map_err(|fault| fault.error))
     }
 
@@ -198,7 +198,7 @@ impl Device {
     async fn execute(&self, command: &str) -> Result<Confirmation, Error> {
         self.check_name()?;
         let send = |client| async move {
-            self.through(client).request("PUT", &[("command", command)], Duration::ZERO).await
+            self.through(client).send("PUT", &[("command", command)], Duration::ZERO).await
         };
         let result = self.client.retrying(Kind::Write, send).await;
 
@@ -216,8 +216,7 @@ impl Device {
     }
 
     /// Returns the body of `GET /devices/BOARD/NAME`.
-    #[doc(hidden)]
-    pub async fn get(&self) -> Result<String> {
+    pub(crate) async fn read_state(&self) -> Result<String> {
         self.client.read_states(&self.path(), is_offline).await
     }
 

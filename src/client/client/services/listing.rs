@@ -10,7 +10,8 @@ use serde::Deserialize;
 use solder_common::types::KeyRange;
 
 use super::{KEY_PREFIX, Services, normalize_name};
-use crate::client::{ClientError, Error, ErrorKind};
+use crate::client::{ClientError, Error};
+use crate::internal::ErrorKind;
 use crate::rpc::{Kind, RangeRequest, RangeResponse};
 
 /// A healthy instance of a service.
@@ -96,14 +97,18 @@ impl Services {
         self,
         service: String,
     ) -> Result<Vec<ServiceInstance>, ClientError> {
-        let Some(json) = self.list(Some(&service)).await?.catalog else { return Ok(Vec::new()) };
+        let Some(json) = self.read_listing(Some(&service)).await?.catalog else {
+            return Ok(Vec::new());
+        };
         let listed = serde_json::from_str(&json);
         Ok(select_usable(&service, listed.map_err(|error| self.client.invalid_response(&error))?))
     }
 
     /// Lists one service, whose name must be valid and in lower case, or all services.
-    #[doc(hidden)]
-    pub async fn list(&self, service: Option<&str>) -> Result<RawListing, ClientError> {
+    pub(crate) async fn read_listing(
+        &self,
+        service: Option<&str>,
+    ) -> Result<RawListing, ClientError> {
         let (prefix, path) = match service {
             Some(name) => (format!("{KEY_PREFIX}{name}/"), format!("/services/{name}")),
             None => (KEY_PREFIX.to_owned(), "/services".to_owned()),

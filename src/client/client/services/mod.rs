@@ -1,6 +1,6 @@
 //! Service discovery: registers this program, and finds the instances of other services.
 
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only `internal` exports it")]
 mod board;
 mod definition;
 mod follow;

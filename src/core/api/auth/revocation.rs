@@ -25,7 +25,7 @@ use futures_lite::FutureExt as _;
 use futures_lite::future::or;
 use solder_base::signal::within;
 use solder_base::types::{AuthError, ROOT};
-use solder_client::client::ErrorClass;
+use solder_client::internal::ErrorClass;
 
 use super::caller::{Caller, Principal, Stage};
 use super::user_session::UserSession;

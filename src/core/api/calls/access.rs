@@ -68,9 +68,9 @@ async fn create(
 }
 
 impl UnaryHandler for rpc::AccessListRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::TokenListResponse> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessListResponse> {
         let tokens = api.member.auth().list_tokens().await?;
-        Ok(rpc::TokenListResponse {
+        Ok(rpc::AccessListResponse {
             header: Some(api.header()),
             accesses: tokens.into_iter().map(to_status).collect(),
             revoked: api.member.auth().revoked_names(),
@@ -79,9 +79,9 @@ impl UnaryHandler for rpc::AccessListRequest {
 }
 
 /// A TTL of -1 means that the token does not expire.
-fn to_status(info: AccessTokenInfo) -> rpc::TokenStatus {
+fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
     let Scope { write_prefixes, read_prefixes, switch_devices } = Scope::from(&info.rights);
-    rpc::TokenStatus {
+    rpc::AccessStatus {
         name: info.name,
         read_only: info.rights.is_read_only(),
         prefix: info.rights.encode_prefix(),
@@ -96,8 +96,8 @@ fn to_status(info: AccessTokenInfo) -> rpc::TokenStatus {
 /// Revokes a token, and withdraws its waiting commands. If the token has limits, the response lists
 /// the wires and schedules under its writable prefixes. If the request sets `wires`, they are also
 /// deleted. The response's `unaware` names the boards that may not have the revocation yet.
-impl UnaryHandler for rpc::AccessEndRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
+impl UnaryHandler for rpc::AccessRevokeRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessRevokeResponse> {
         let name = &self.name;
         let delete_wires = self.wires;
 
@@ -131,7 +131,7 @@ impl UnaryHandler for rpc::AccessEndRequest {
             }
         }
 
-        Ok(rpc::AccessEndResponse {
+        Ok(rpc::AccessRevokeResponse {
             header: Some(api.header()),
             wires: wires.into_iter().map(|(_, ends)| ends).collect(),
             unaware: unreachable_boards(api).await,

@@ -18,22 +18,16 @@ impl UnaryHandler for rpc::MemberListRequest {
         Needs::of(Need::Authenticated)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::KnownMembersResponse> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberListResponse> {
         let infos = api.member.membership().list(self.linearizable).await?;
         let mut https_keys = api.member.auth().https_keys();
 
         let mut members = Vec::with_capacity(infos.len());
         for info in infos {
-            members.push(rpc::KnownMember {
-                id: info.id.0,
-                name: info.name,
-                peer_urls: info.peer_urls,
-                client_urls: info.client_urls,
-                is_learner: info.is_learner,
-                https_key: https_keys.remove(&info.id).unwrap_or_default(),
-            });
+            let https_key = https_keys.remove(&info.id).unwrap_or_default();
+            members.push(rpc::Member { https_key, ..to_rpc_member(info) });
         }
-        Ok(rpc::KnownMembersResponse { header: header(api), members })
+        Ok(rpc::MemberListResponse { header: header(api), members })
     }
 }
 
@@ -92,8 +86,8 @@ const STOLEN_REASON: &str = "a board's SD card was stolen";
 /// Removes a member. If its SD card was stolen (`stolen`), this also revokes all invitations
 /// and replaces the HTTPS CA. The response lists the open invitations (with `stolen`, the
 /// revoked invitations), and in `accesses` the access tokens whose clients trust the old CA.
-impl UnaryHandler for rpc::MemberEndRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
+impl UnaryHandler for rpc::MemberRemoveRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRemoveResponse> {
         let id = NodeId(self.id);
         let mut invitations = open_invitation_ids(api).await;
         let mut accesses = Vec::new();
@@ -117,7 +111,7 @@ impl UnaryHandler for rpc::MemberEndRequest {
             api.member.certificates().wait_for_https_ca().await;
         }
 
-        Ok(rpc::MemberEndResponse {
+        Ok(rpc::MemberRemoveResponse {
             header: header(api),
             members: to_rpc_members(remaining),
             invitations,
@@ -344,6 +338,7 @@ fn to_rpc_member(info: MemberInfo) -> rpc::Member {
         peer_urls: info.peer_urls,
         client_urls: info.client_urls,
         is_learner: info.is_learner,
+        https_key: String::new(),
     }
 }
 

@@ -15,8 +15,7 @@ use solder_base::time_slice::TimeSlice;
 use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Bytes, Error, KeyRange, NodeId, Revision,
 };
-use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
-use solder_client::rpc::{self, DowngradeAction, v3_6};
+use solder_client::rpc::{self, DowngradeAction};
 use solder_cluster::access::CONSOLE;
 use solder_cluster::member::{SnapshotScope, Status};
 use solder_mvcc::store::RevisionHash;
@@ -28,16 +27,15 @@ use super::{
 use crate::codec::text::bad_request;
 use crate::{API_VERSION, CLUSTER_VERSION, SERVER_VERSION};
 
-impl UnaryHandler for v3_6::StatusRequest {
+impl UnaryHandler for rpc::StatusRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::Authenticated).for_users(UserRule::Login)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<v3_6::StatusResponse> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
         let status = api.member.maintenance().status();
-        let notes = status_notes(api);
 
-        Ok(v3_6::StatusResponse {
+        Ok(rpc::StatusResponse {
             header: Some(api.header()),
             version: SERVER_VERSION.to_owned(),
             db_size: status.db_size_bytes as i64,
@@ -50,8 +48,7 @@ impl UnaryHandler for v3_6::StatusRequest {
             is_learner: status.is_learner,
             storage_version: CLUSTER_VERSION.to_owned(),
             db_size_quota: i64::try_from(status.quota_bytes).unwrap_or(i64::MAX),
-            downgrade_info: Some(v3_6::DowngradeInfo::default()),
-            notes,
+            downgrade_info: Some(rpc::DowngradeInfo::default()),
             wear: api.wear.measure().and_then(|wear| wear.to_rpc()),
         })
     }
@@ -59,26 +56,12 @@ impl UnaryHandler for v3_6::StatusRequest {
 
 impl UnaryHandler for rpc::ConditionsRequest {
     fn needs(&self) -> Needs {
-        v3_6::StatusRequest {}.needs()
+        rpc::StatusRequest {}.needs()
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ConditionsResponse> {
         Ok(rpc::ConditionsResponse::new(api.header(), api.member.health().conditions()))
     }
-}
-
-/// Describes this member's conditions. A single-member cluster reports exactly what etcd does:
-/// alarms appear in `errors`, not in `notes`.
-fn status_notes(api: &Api) -> Vec<String> {
-    let mut notes = Vec::new();
-    for condition in api.member.health().conditions() {
-        let is_alarm = condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT);
-        if is_alarm && api.member.membership().is_alone() {
-            continue;
-        }
-        notes.push(condition.to_string());
-    }
-    notes
 }
 
 /// Describes a missing leader and the alarms exactly as etcd does, including the trailing space,
@@ -175,12 +158,12 @@ impl UnaryHandler for rpc::HashRequest {
     }
 }
 
-impl UnaryHandler for v3_6::HashKVRequest {
+impl UnaryHandler for rpc::HashKVRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::Read(KeyRange::all())).for_users(UserRule::RootRole)
     }
 
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<v3_6::HashKVResponse> {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashKVResponse> {
         let revision = Revision(self.revision);
         let found = match api.hash_cache.find(revision) {
             Some(cached) => cached,
@@ -191,11 +174,12 @@ impl UnaryHandler for v3_6::HashKVRequest {
             }
         };
 
-        Ok(v3_6::HashKVResponse::default()
-            .header(Some(api.header()))
-            .hash(client_hash(found.hash))
-            .compact_revision(found.compact_revision.0)
-            .hash_revision(found.revision.0))
+        Ok(rpc::HashKVResponse {
+            header: Some(api.header()),
+            hash: client_hash(found.hash),
+            compact_revision: found.compact_revision.0,
+            hash_revision: found.revision.0,
+        })
     }
 }
 
@@ -273,7 +257,7 @@ fn check_downgrade_target(version: &str) -> ApiResult {
 /// The most snapshot data in one response, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 
-impl StreamHandler for v3_6::FullSnapshotRequest {
+impl StreamHandler for rpc::SnapshotRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::ReadAll).for_users(UserRule::RootRole)
     }
@@ -315,7 +299,7 @@ impl StreamHandler for v3_6::FullSnapshotRequest {
 
 /// Whether the request's `authority` proves access to this board's data directory. Such a client
 /// could read the whole store from the disk, so it needs neither a login nor the CA key.
-async fn has_console_proof(api: &Api, request: &v3_6::FullSnapshotRequest) -> bool {
+async fn has_console_proof(api: &Api, request: &rpc::SnapshotRequest) -> bool {
     match request.authority.strip_prefix(CONSOLE.as_bytes()) {
         Some(proof) => api.member.auth().verify_console_proof(proof.trim_ascii()).await,
         None => false,
@@ -324,7 +308,7 @@ async fn has_console_proof(api: &Api, request: &v3_6::FullSnapshotRequest) -> bo
 
 /// Decides what a snapshot contains. It includes the cluster's internal data, such as invitations,
 /// only if the request's `authority` proves that the client has the cluster's CA key.
-fn snapshot_scope(api: &Api, request: &v3_6::FullSnapshotRequest) -> ApiResult<SnapshotScope> {
+fn snapshot_scope(api: &Api, request: &rpc::SnapshotRequest) -> ApiResult<SnapshotScope> {
     if request.authority.is_empty() {
         return Ok(SnapshotScope::ClientVisible);
     }
@@ -336,11 +320,13 @@ fn snapshot_scope(api: &Api, request: &v3_6::FullSnapshotRequest) -> ApiResult<S
     }
 }
 
-fn snapshot_chunk(blob: Bytes, remaining_bytes: u64) -> v3_6::SnapshotResponse {
-    v3_6::SnapshotResponse::default()
-        .remaining_bytes(remaining_bytes)
-        .blob(blob)
-        .version(CLUSTER_VERSION.to_owned())
+fn snapshot_chunk(blob: Bytes, remaining_bytes: u64) -> rpc::SnapshotResponse {
+    rpc::SnapshotResponse {
+        header: None,
+        remaining_bytes,
+        blob,
+        version: CLUSTER_VERSION.to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ mod watch;
 
 use std::pin::Pin;
 
-use solder_client::rpc::schema::Schema;
+use solder_client::internal::schema::Schema;
 use solder_client::rpc::{self, Call, StreamCall, Target, Value};
 use solder_cluster::auth::Need;
 use solder_http::Closed;
@@ -251,7 +251,7 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::LeaseTimeToLiveRequest>().with_alias("/v3/kv/lease/timetolive"),
     unary::<rpc::LeaseLeasesRequest>().with_alias("/v3/kv/lease/leases"),
     unary::<rpc::MemberAddRequest>().admits_member(),
-    unary::<rpc::MemberEndRequest>().affects_cluster(),
+    unary::<rpc::MemberRemoveRequest>().affects_cluster(),
     unary::<rpc::MemberUpdateRequest>().affects_cluster(),
     unary::<rpc::MemberPromoteRequest>().admits_member(),
     unary::<rpc::MemberListRequest>(),
@@ -268,15 +268,15 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::AccessNewRequest>().affects_cluster(),
     unary::<rpc::AccessScopedRequest>().affects_cluster(),
     unary::<rpc::AccessListRequest>(),
-    unary::<rpc::AccessEndRequest>().affects_cluster(),
+    unary::<rpc::AccessRevokeRequest>().affects_cluster(),
     unary::<rpc::AccessOwnRequest>().affects_board(),
     unary::<rpc::AlarmRequest>().affects_cluster(),
-    unary::<rpc::v3_6::StatusRequest>().on_learners(),
+    unary::<rpc::StatusRequest>().on_learners(),
     unary::<rpc::ConditionsRequest>().on_learners(),
     unary::<rpc::DefragmentRequest>().affects_board(),
     unary::<rpc::HashRequest>(),
-    unary::<rpc::v3_6::HashKVRequest>(),
-    stream::<rpc::v3_6::FullSnapshotRequest>().on_learners(),
+    unary::<rpc::HashKVRequest>(),
+    stream::<rpc::SnapshotRequest>().on_learners(),
     unary::<rpc::MoveLeaderRequest>().affects_board(),
     unary::<rpc::RelayRequest>().affects_board(),
     unary::<rpc::DowngradeRequest>(),

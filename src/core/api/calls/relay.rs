@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
-use solder_client::rpc::{self, RelayAction, RelayRequest, RelayResponse, v3_6};
+use solder_client::rpc::{self, RelayAction, RelayRequest, RelayResponse};
 
 use super::{Api, ApiError, ApiResult, Caller, HandlerError, HandlerResult, Needs, UnaryHandler};
 use crate::board_calls::{self, MAINTENANCE};
@@ -19,9 +19,9 @@ impl UnaryHandler for RelayRequest {
     fn needs(&self) -> Needs {
         match self.action {
             RelayAction::Health | RelayAction::Status | RelayAction::Metrics => {
-                v3_6::StatusRequest {}.needs()
+                rpc::StatusRequest {}.needs()
             }
-            RelayAction::HashKv => v3_6::HashKVRequest::default().needs(),
+            RelayAction::HashKv => rpc::HashKVRequest::default().needs(),
             RelayAction::Defragment => rpc::DefragmentRequest {}.needs(),
             RelayAction::MoveLeader => rpc::MoveLeaderRequest::default().needs(),
             RelayAction::None | RelayAction::Unknown(_) => Needs::manage(),
@@ -90,12 +90,12 @@ async fn run(
             response.conditions = api.member.health().conditions();
         }
         RelayAction::Status => {
-            let status = v3_6::StatusRequest {}.serve(api, caller).await?;
-            response.status = Some(without_3_6_fields(&status)?);
+            response.status = Some(rpc::StatusRequest {}.serve(api, caller).await?);
+            response.conditions = api.member.health().conditions();
         }
         RelayAction::HashKv => {
-            let hash = v3_6::HashKVRequest::default().revision(request.revision);
-            response.hash = Some(without_3_6_fields(&hash.serve(api, caller).await?)?);
+            let hash = rpc::HashKVRequest { revision: request.revision };
+            response.hash = Some(hash.serve(api, caller).await?);
         }
         RelayAction::Defragment => {
             rpc::DefragmentRequest {}.serve(api, caller).await?;
@@ -109,9 +109,4 @@ async fn run(
         }
     }
     Ok(response)
-}
-
-/// Converts a message of `v3_6` to the older type that `RelayResponse` holds.
-fn without_3_6_fields<M: rpc::Message + rpc::Value>(message: &impl rpc::Value) -> ApiResult<M> {
-    rpc::decode(&rpc::encode(message)).map_err(ApiError::unknown)
 }

@@ -6,7 +6,7 @@ use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{AuthError, Error, UNKNOWN_OUTCOME, append_reason, limits};
-use solder_client::client::ErrorClass;
+use solder_client::internal::ErrorClass;
 use solder_client::rpc::{self, ParseError};
 use solder_cluster::access::AccessError;
 use solder_cluster::certificates::RenewalError;
@@ -319,8 +319,8 @@ impl ApiError {
         [b"{\"error\":", error.as_slice(), b"}"].concat()
     }
 
-    /// Encodes the error as a JSON object. `error` repeats the message in the field where older
-    /// clients look for it, and is omitted if it is empty.
+    /// Encodes the error as a JSON object. `error` repeats the message in the field where clients
+    /// of etcd 3.5 look for it, and is omitted if it is empty.
     fn json(&self, error: String) -> Vec<u8> {
         let failure =
             rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };

@@ -3,7 +3,7 @@
 //! Messages that start with `etcdserver:`, `mutex:` or `election:` follow etcd, whose clients match
 //! on the text.
 
-use solder_client::client::ErrorClass;
+use solder_client::internal::ErrorClass;
 
 use super::errors::{ApiError, Code};
 

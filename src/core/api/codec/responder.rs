@@ -10,7 +10,7 @@ use std::mem;
 
 use solder_base::budget::BudgetPermit;
 use solder_base::types::Error;
-use solder_client::client::ErrorClass;
+use solder_client::internal::{ErrorClass, with_item_limit};
 use solder_client::rpc::{self, Message, Value};
 use solder_http::{Closed, Exchange, PartPosition, ResponseHead, WebSocket};
 
@@ -262,7 +262,7 @@ fn decode_within<M, E: Into<ApiError>>(
     items_max: usize,
     decode: impl FnOnce() -> Result<M, E>,
 ) -> ApiResult<M> {
-    match rpc::with_item_limit(items_max, decode) {
+    match with_item_limit(items_max, decode) {
         Some(decoded) => decoded.map_err(Into::into),
         None => Err(Error::TooManyOps.into()),
     }

@@ -22,15 +22,13 @@ use solder_replica::autopilot::Contact;
 use crate::Api;
 use crate::monitoring::Wear;
 use crate::peers::{PollError, PollResult};
-use crate::status::{
-    BoardDetails, BoardReport, BoardRole, BoardState, BoardStatus, ClusterInfo, to_notes,
-};
+use crate::status::{BoardDetails, BoardReport, BoardRole, BoardState, BoardStatus, ClusterInfo};
 
 /// A poll first lists the members, and its requests should time out before it does.
 const POLL_MARGIN: Duration = Duration::from_millis(500);
 
 /// Replaces the other fixes, because a board that is refused for its version is not lost.
-const TOO_OLD_FIX: &str = "upgrade every board whose version is too old for this cluster";
+const TOO_OLD_FIX: &str = "upgrade every board that is refused for its version";
 
 /// The key that names the board that `solder demo` cuts off.
 const DEMO_KEY: &str = "demo/cut-off";
@@ -132,8 +130,8 @@ impl BoardFacts<'_> {
 
 pub(crate) fn own_report(api: &Api) -> BoardReport {
     let status = api.member.maintenance().status();
-    let all_conditions = api.member.health().conditions();
-    let (cluster, own): (Vec<_>, Vec<_>) = all_conditions.into_iter().partition(is_about_cluster);
+    let mut conditions = api.member.health().conditions();
+    conditions.retain(|condition| !is_about_cluster(condition));
     let wear = api.wear.measure();
     let disk = api.member.health().disk_usage();
 
@@ -151,9 +149,7 @@ pub(crate) fn own_report(api: &Api) -> BoardReport {
     BoardReport {
         id: api.member.id().to_string(),
         details,
-        notes: to_notes(&own),
-        cluster_notes: to_notes(&cluster),
-        conditions: own,
+        conditions,
         alerts: api.overview.unelected_alerts.borrow().clone(),
     }
 }
@@ -231,7 +227,6 @@ async fn take_snapshot(api: &Api, poll: impl Future) -> Result<Rc<BoardsSnapshot
         has_leader: leader.is_some(),
         responding_board: api.member.name(),
         conditions: all_conditions.into_iter().filter(is_about_cluster).collect(),
-        notes: local_report.cluster_notes.clone(),
         voter_check: api.overview.peers.voter_check(),
     };
     let status = Rc::new(BoardsSnapshot { boards, cluster });
@@ -318,7 +313,6 @@ fn board_status(
         Contact::Reachable => BoardState::Good,
     };
     let role_since_s = board.role.map(|role| role.since_s).filter(|&since_s| since_s > 0);
-    let notes = if board.is_offline() { Vec::new() } else { to_notes(&conditions) };
 
     BoardStatus {
         id: id.to_string(),
@@ -336,7 +330,6 @@ fn board_status(
         poll_failure: board.poll_failure(api),
         offline_reason,
         conditions,
-        notes,
     }
 }
 

@@ -43,9 +43,6 @@ pub struct BoardStatus {
     #[serde(rename = "unreached")]
     pub offline_reason: Option<String>,
     pub conditions: Vec<Condition>,
-    /// The conditions for older clients. See `compat`.
-    #[serde(deserialize_with = "or_default")]
-    pub notes: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
@@ -111,12 +108,6 @@ pub(crate) struct BoardReport {
     pub(crate) details: BoardDetails,
     #[serde(deserialize_with = "or_default")]
     pub(crate) conditions: Vec<Condition>,
-    /// The board's conditions as [notes](super::compat).
-    #[serde(deserialize_with = "or_default")]
-    pub(crate) notes: Vec<String>,
-    /// The cluster's conditions as [notes](super::compat).
-    #[serde(rename = "cluster", skip_deserializing)]
-    pub(crate) cluster_notes: Vec<String>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub(crate) alerts: Vec<UnelectedAlert>,
 }
@@ -128,6 +119,13 @@ pub(crate) struct UnelectedAlert {
     pub(crate) code: String,
     /// Otherwise, the board is waiting for the alert's delay.
     pub(crate) is_sent: bool,
+}
+
+impl BoardReport {
+    /// Reads another board's report. Whatever is invalid counts as not reported.
+    pub(crate) fn from_json(json: &Value) -> BoardReport {
+        BoardReport::deserialize(json).unwrap_or_default()
+    }
 }
 
 impl BoardRole {

@@ -49,8 +49,6 @@ pub struct ClusterInfo {
     #[serde(rename = "demo")]
     pub demo_cut_off_board: Option<String>,
     pub conditions: Vec<Condition>,
-    /// The conditions for older clients. See `compat`.
-    pub notes: Vec<String>,
     /// The result of the latest check, if it has succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voter_check: Option<VoterCheck>,

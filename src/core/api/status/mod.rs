@@ -7,7 +7,7 @@
 //! - `failover` decides how many voters may fail.
 //! - `headline` sums up the status in one line.
 //! - `restart` decides whether a board may be stopped.
-//! - `compat` converts what other versions send.
+//! - `received` parses the status for commands.
 //!
 //! Different versions exchange these types as JSON. You can add a field, but the existing names and
 //! values must not change.
@@ -15,11 +15,11 @@
 mod board;
 mod causes;
 mod cluster;
-mod compat;
 mod consequences;
 mod failover;
 mod headline;
 mod part;
+mod received;
 mod restart;
 #[cfg(test)]
 mod tests;
@@ -31,9 +31,8 @@ pub(crate) use self::board::{BoardReport, UnelectedAlert};
 pub(crate) use self::causes::is_shared;
 pub use self::causes::{Cause, Causes};
 pub use self::cluster::{ClusterInfo, ClusterStatus, TaskFailure};
-pub use self::compat::ReceivedStatus;
-pub(crate) use self::compat::to_notes;
 pub use self::consequences::{Consequence, Impact, Problem, describe_consequences};
 pub use self::failover::Failover;
 pub use self::headline::Headline;
 pub use self::part::{AlarmWatch, Explainer, StatusPart};
+pub use self::received::ReceivedStatus;

@@ -157,7 +157,7 @@ const HARMLESS: &str = "
     no-profile output-abandoned capacity-exceeded clock-not-set automation-broken rule-suspect
     limit-unknown output-blocked switch-alert switch-disarmed thermostat-overridden alert-failed
     config-invalid config-suspect reload-failed under-voltage services-file-damaged
-    local-name-taken status-incomplete key-invalid other no-failover timeouts-below-profile
+    local-name-taken status-incomplete key-invalid no-failover timeouts-below-profile
     lazytime-off device-throttled rules-not-combined output-overridden outputs-kept
     restart-needed service-drained local-names-limited key-ignored";
 
@@ -217,7 +217,7 @@ fn reports_blocked_writes_while_all_boards_still_count_as_online() {
 }
 
 #[test]
-fn encodes_states_and_roles_as_released() {
+fn states_and_roles_keep_their_names() {
     let states = [BoardState::Good, BoardState::Warning, BoardState::Offline, BoardState::Unknown];
     assert_eq!(json!(states), json!(["good", "warning", "away", "awaited"]));
 
@@ -226,32 +226,32 @@ fn encodes_states_and_roles_as_released() {
 }
 
 #[test]
-fn encodes_a_report_as_released() {
-    let released = json!({
-        "id": "a1", "version": "0.3.0", "arch": "arm",
+fn a_report_keeps_its_json_form() {
+    let encoded = json!({
+        "id": "a1", "version": "1.2.3", "arch": "arm",
         "disk": "1 MB", "written": null, "card": null,
         "diskFreeBytes": 1, "diskSizeBytes": 2, "dbUsedBytes": 3, "dbQuotaBytes": 4,
-        "conditions": [DISK_FULL.with("full", "")], "notes": ["full"], "cluster": [],
+        "conditions": [DISK_FULL.with("full", "")],
     });
 
-    let report = BoardReport::from_json(&released);
+    let report = BoardReport::from_json(&encoded);
 
-    assert_eq!(json!(report), released);
+    assert_eq!(json!(report), encoded);
 }
 
 #[test]
 fn a_malformed_report_keeps_its_valid_fields() {
-    let malformed = json!({ "version": 7, "arch": "arm", "conditions": 1, "notes": ["slow"] });
+    let malformed = json!({ "version": 7, "arch": "arm", "conditions": 1 });
 
     let report = BoardReport::from_json(&malformed);
 
     assert_eq!(report.details.version, None);
     assert_eq!(report.details.arch.as_deref(), Some("arm"));
-    assert_eq!(report.notes, ["slow"]);
+    assert_eq!(report.conditions, []);
     assert!(BoardReport::from_json(&json!("no object")).id.is_empty());
 }
 
 #[test]
 fn rejects_a_status_without_conditions() {
-    assert!(ReceivedStatus::parse(r#"{"cluster":{"notes":["no leader"]}}"#).is_err());
+    assert!(ReceivedStatus::parse(r#"{"cluster":{"hasLeader":false}}"#).is_err());
 }

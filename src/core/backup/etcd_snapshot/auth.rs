@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use solder_base::types::{
     AuthState, KeyRange, PasswordHash, Permission, User, check_users_size, limits,
 };
+use solder_client::internal::protobuf;
 use solder_client::rpc::proto::{self, Wire};
 use solder_client::rpc::{self, PermissionType, UserAddOptions};
 
@@ -55,7 +56,7 @@ impl AuthBuilder {
         let mut hash: &[u8] = &[];
         let mut role_names = Vec::new();
         let mut options = UserAddOptions::default();
-        proto::read_fields(value, &mut |number, wire| {
+        protobuf::read_fields(value, &mut |number, wire| {
             match (number, wire) {
                 (PASSWORD_FIELD, Wire::Bytes(field)) => hash = field.bytes,
                 (ROLE_FIELD, Wire::Bytes(field)) => role_names.push(field.bytes),
@@ -80,7 +81,7 @@ impl AuthBuilder {
         self.count_input(name, value)?;
 
         let mut permissions = BTreeMap::new();
-        proto::read_fields(value, &mut |number, wire| {
+        protobuf::read_fields(value, &mut |number, wire| {
             if let (PERMISSION_FIELD, Wire::Bytes(field)) = (number, wire) {
                 add_permission(&mut permissions, proto::decode(field.bytes)?);
             }

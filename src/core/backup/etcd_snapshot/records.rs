@@ -8,6 +8,7 @@
 //! `main` is the revision, and `sub` numbers the changes within it. Both are big-endian.
 
 use solder_base::types::{KeyRev, LeaseId, Revision, is_private, limits};
+use solder_client::internal::protobuf;
 use solder_client::rpc::{KeyValue, proto};
 use solder_mvcc::store::RevRecord;
 
@@ -78,7 +79,7 @@ pub(super) fn decode_revision(bytes: &[u8]) -> Result<KeyRev, ImportError> {
 pub(super) fn oversized_row_error(start: &[u8]) -> ImportError {
     // Decoding fails where the value is cut off, but the key comes first.
     let mut pair = KeyValue::default();
-    let _ = proto::decode_into(&mut pair, start);
+    let _ = protobuf::decode_into(&mut pair, start);
     ImportError::ValueTooLarge(pair.key)
 }
 

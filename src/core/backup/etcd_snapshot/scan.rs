@@ -14,7 +14,8 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{AuthState, LeaseId, Revision, limits};
-use solder_client::rpc::proto::{self, Wire};
+use solder_client::internal::protobuf;
+use solder_client::rpc::proto::Wire;
 use solder_mvcc::store::Lease;
 use solder_process::progress;
 
@@ -148,7 +149,7 @@ impl Scanner {
         let mut id = LeaseId::NONE;
         let mut ttl_s = 0;
         let mut remaining_s = 0;
-        proto::read_fields(value, &mut |number, wire| {
+        protobuf::read_fields(value, &mut |number, wire| {
             match (number, wire) {
                 (LEASE_ID_FIELD, Wire::Number(field)) => id = LeaseId(field as i64),
                 (TTL_FIELD, Wire::Number(field)) => ttl_s = field as i64,

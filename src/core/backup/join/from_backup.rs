@@ -180,7 +180,8 @@ impl JoinAttempt<'_> {
 /// Removes the additional member that this board has become, and explains why.
 fn leave(settings: &Settings, own: &str, wanted: &str) -> CliError {
     let remove = || -> CliResult {
-        let request = MemberRemoveRequest { id: board::member_id(&settings.data_dir)?.0 };
+        let id = board::member_id(&settings.data_dir)?.0;
+        let request = MemberRemoveRequest { id, stolen: false };
         async_io::block_on(poll::client(settings)?.member_remove(&request))?;
         Ok(())
     };

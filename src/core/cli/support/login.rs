@@ -11,7 +11,7 @@ use solder_base::secret::Secret;
 use solder_base::tls::Trust;
 use solder_base::types::{from_hex, hex};
 use solder_client::client::{Endpoint, Security};
-use solder_client::rpc::{KnownMember, KnownMembersResponse};
+use solder_client::rpc::{Member, MemberListResponse};
 use solder_cluster::access::{AccessUrl, AccessUrlError};
 use solder_cluster::board::distinct;
 
@@ -44,8 +44,8 @@ pub(crate) struct Login {
     url: AccessUrl,
     /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of
     /// these keys, because a removed or stolen board keeps its certificate. If empty, any
-    /// certificate signed by the CA is trusted. That happens when a board runs version 0.1, which
-    /// does not publish its key.
+    /// certificate signed by the CA is trusted. That happens when a board publishes no key, as with
+    /// the operator's own certificate.
     keys: Vec<String>,
 }
 
@@ -143,11 +143,10 @@ impl Login {
     /// Updates the addresses and the trusted keys from the member list. The published keys replace
     /// the saved keys if at least one is published, and either all HTTPS boards have published a
     /// key or keys are already saved. Otherwise the saved keys stay, so a new login does not lock
-    /// out a board that runs version 0.1.
-    pub(crate) fn with_members(self, list: &KnownMembersResponse) -> Login {
-        let has_https = |member: &&KnownMember| {
-            member.client_urls.iter().any(|url| Url::https_host(url).is_some())
-        };
+    /// out a board that publishes no key.
+    pub(crate) fn with_members(self, list: &MemberListResponse) -> Login {
+        let has_https =
+            |member: &&Member| member.client_urls.iter().any(|url| Url::https_host(url).is_some());
         let published = list.members.iter().filter(|member| !member.https_key.is_empty());
         let mut published: Vec<String> = published.map(|member| member.https_key.clone()).collect();
         published.sort();
@@ -207,7 +206,7 @@ fn authorization(url: &AccessUrl) -> String {
 /// Builds the list of addresses to save, with IP addresses first and host names last. Within each
 /// group, the published HTTPS addresses come first, then the `known` addresses, then names guessed
 /// as `MEMBER.local`.
-fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
+fn boards(list: &MemberListResponse, known: &[String]) -> Vec<String> {
     let mut published = Vec::new();
     let mut guessed = Vec::new();
     for member in &list.members {
@@ -267,10 +266,10 @@ mod tests {
     /// A board that was removed, or whose card was stolen, still has its certificate.
     #[test]
     fn only_known_boards_get_the_secret() {
-        let member = |key: &str| KnownMember {
+        let member = |key: &str| Member {
             client_urls: vec!["https://10.0.0.5:2379".into()],
             https_key: key.repeat(32),
-            ..KnownMember::default()
+            ..Member::default()
         };
         let login = |keys: &[&str]| Login {
             url: url("10.0.0.5:2379", "0f"),
@@ -278,7 +277,7 @@ mod tests {
         };
         let learned = |known: &[&str], published: &[&str]| {
             let members = published.iter().map(|key| member(key)).collect();
-            let list = KnownMembersResponse { members, ..KnownMembersResponse::default() };
+            let list = MemberListResponse { members, ..MemberListResponse::default() };
             login(known)
                 .with_members(&list)
                 .keys
@@ -288,7 +287,7 @@ mod tests {
                 .join(" ")
         };
         assert_eq!(learned(&[], &["0a", "0b"]), "0a 0b");
-        assert_eq!(learned(&[], &["0a", ""]), "", "a board that runs an older version");
+        assert_eq!(learned(&[], &["0a", ""]), "", "a board that publishes no key");
         assert_eq!(
             learned(&["0a", "0b"], &["0a", ""]),
             "0a",
@@ -312,19 +311,19 @@ mod tests {
     /// The IP addresses of all boards may change at the same time.
     #[test]
     fn names_stay_behind_however_many_addresses_there_are() {
-        let member = |name: &str, network: u8| KnownMember {
+        let member = |name: &str, network: u8| Member {
             name: name.into(),
             client_urls: (1..=4).map(|host| format!("http://10.0.{network}.{host}:2379")).collect(),
-            ..KnownMember::default()
+            ..Member::default()
         };
         let members = vec![member("kitchen", 1), member("hall", 2), member("attic", 3)];
-        let list = KnownMembersResponse { members, ..KnownMembersResponse::default() };
+        let list = MemberListResponse { members, ..MemberListResponse::default() };
         let known = ["solder.example:2379", "10.0.9.9:2379"].map(str::to_owned);
         let kept = boards(&list, &known);
         assert_eq!(kept.len(), BOARDS_MAX);
         assert_eq!(kept[0], "10.0.1.1:2379");
         assert_eq!(kept[5..], ["solder.example:2379", "kitchen.local:2379", "hall.local:2379"]);
-        let none = boards(&KnownMembersResponse::default(), &known);
+        let none = boards(&MemberListResponse::default(), &known);
         assert_eq!(none, ["10.0.9.9:2379", "solder.example:2379"], "addresses need no resolver");
     }
 }

@@ -39,7 +39,7 @@ use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
 use futures_lite::future::{or, poll_once};
 use rustix::process::{Pid, WaitOptions, waitpid};
-use solder_client::client::Turn;
+use solder_client::internal::Turn;
 
 use self::channel::{Channel, Deadlines, Event, Request};
 pub use self::fork::exit_with_parent;

@@ -38,7 +38,7 @@ use solder_base::key_limits::KeyProblem;
 use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
-use solder_client::client::ErrorClass;
+use solder_client::internal::ErrorClass;
 use solder_client::rpc::Condition;
 use solder_cluster::auth::Need;
 use solder_device_logic::{

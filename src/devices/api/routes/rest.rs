@@ -27,7 +27,7 @@ use solder_api::lists::{List, ListKind};
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
-use solder_client::client::TICKET_HEADER;
+use solder_client::internal::TICKET_HEADER;
 use solder_device_logic::Overview;
 use solder_device_runtime::{Command, IfOffline, ReplyState, Ticket, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};

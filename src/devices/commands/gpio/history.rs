@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use solder_base::input;
 use solder_base::logging::{format_local, format_utc};
 use solder_cli::{Format, Output, Report, Session};
-use solder_client::client::ErrorKind;
+use solder_client::internal::ErrorKind;
 use solder_device_logic::{DeviceKind, DeviceState};
 use solder_device_runtime::OnTime;
 use solder_process::{CliError, CliResult, ErrorCode};

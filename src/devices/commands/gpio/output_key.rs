@@ -2,7 +2,7 @@
 
 use solder_base::types::{self, CompareValue, KeyRange, LeaseId, Revision, TxnOp};
 use solder_cli::Session;
-use solder_client::client::equal;
+use solder_client::internal::equal;
 use solder_client::rpc::{
     Compare, CompareOperand, CompareTarget, PutRequest, RequestOp, TxnRequest,
 };

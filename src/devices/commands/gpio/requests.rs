@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_cli::Session;
-use solder_client::client::{ClientError, ErrorClass, ErrorKind, Fault};
+use solder_client::client::ClientError;
+use solder_client::internal::{ErrorClass, ErrorKind, Fault};
 use solder_device_logic::{Action, Command, DeviceName, DeviceState, Overview};
 use solder_process::{CliError, CliResult, ErrorCode};
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use solder_base::input::write_duration;
 use solder_base::signal::within;
 use solder_cli::{Format, Output, Report, Session, values};
-use solder_client::client::ErrorKind;
+use solder_client::internal::ErrorKind;
 use solder_process::{CliError, CliResult, ErrorCode};
 use solder_service_runtime::{Instance, InstanceId};
 

@@ -14,7 +14,7 @@ use std::process::Command as Process;
 use async_io::Timer;
 use futures_lite::future::or;
 use solder_cli::Session;
-use solder_client::client::TemporaryInstance;
+use solder_client::internal::TemporaryInstance;
 use solder_process::child::{self, Child};
 use solder_process::{CliError, CliResult};
 

@@ -8,7 +8,8 @@ use solder_base::blocking::unblock;
 use solder_base::secret::SecretUrl;
 use solder_base::system::local_server::HEALTH_CHECK_HEADER;
 use solder_base::tls::{self, Trust};
-use solder_client::client::{Endpoint, PlainHead, Security, send_for_head};
+use solder_client::client::{Endpoint, Security};
+use solder_client::internal::{PlainHead, send_for_head};
 
 use super::CheckError;
 use super::consul::ConsulHttpOptions;

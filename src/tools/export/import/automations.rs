@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::Bytes;
-use solder_client::client::{Client, ErrorKind};
+use solder_client::client::Client;
+use solder_client::internal::ErrorKind;
 use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceState, FeedbackIndex, Health,
     KeyPart, Limit, Overview, Rule, WiringError, check_rule_count, inputs_of,

@@ -58,7 +58,6 @@ fn warns_when_the_card_will_wear_out_early() {
     let warning = items(&report["conditions"]).iter().find(|item| item["code"] == "card-wear");
     let details = warning.expect("a card-wear condition")["details"].as_str().unwrap();
     assert_contains(details, "16 months");
-    assert_contains(&status["notes"].to_string(), details);
 
     assert_eq!(server.metric("solder_disk_written_bytes_total"), Some(7.0));
     assert_eq!(server.metric("solder_card_written_bytes_total"), Some(180e9));
@@ -69,7 +68,7 @@ fn warns_when_the_card_will_wear_out_early() {
     let web_ui = server.get_json("/page/board");
     golden::assert_message("web UI rate", web_ui["written"].as_str().unwrap());
     golden::assert_message("web UI lifetime", web_ui["card"].as_str().unwrap());
-    assert_contains(&web_ui["notes"].to_string(), "--data-dir");
+    assert_contains(&web_ui["conditions"].to_string(), "--data-dir");
 }
 
 #[test]
@@ -88,7 +87,7 @@ fn reports_only_the_total_shortly_after_the_start() {
 
     let status = server.call("/v3/maintenance/status", "{}");
     assert_eq!(status["wear"], Value::Null);
-    assert_eq!(status["notes"], Value::Null);
+    assert_eq!(server.call("/v3/maintenance/conditions", "{}")["conditions"], Value::Null);
 
     let web_ui = server.get_json("/page/board");
     golden::assert_message("web UI total", web_ui["written"].as_str().unwrap());

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use solder_client::internal::KeepAlive;
 use solder_client::rpc::WatchCreateRequest;
 use solder_client::{Client, Error, Follow, Kv, Lease, Lock};
 use test_support::{Server, wait};
@@ -21,7 +22,10 @@ fn handles_and_futures_can_move_between_threads() {
         sendable((kv.compare_and_swap("a", "1", "2"), kv.follow("a").next()));
         sendable((client.lock("a", LONG_TTL), lock.lost(), client.lease(LONG_TTL), lease.revoke()));
         sendable((client.status(), client.members(), client.why(), client.snapshot()));
-        sendable((client.watch(WatchCreateRequest::default()).next(), client.keep_alive(1).next()));
+        sendable((
+            client.watch(WatchCreateRequest::default()).next(),
+            KeepAlive::new(client, 1).next(),
+        ));
     }
 
     let _ = futures;

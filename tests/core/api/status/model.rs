@@ -56,16 +56,16 @@ const RELEASED_STATUS: &str = r#"{
         "code": "board-offline", "severity": "warning", "subject": "shed", "member": "b2",
         "details": "offline", "fix": "check its power"
     }],
-    "cluster": { "asked": "hall", "conditions": [], "demo": null, "hasLeader": true, "notes": [] },
+    "cluster": { "asked": "hall", "conditions": [], "demo": null, "hasLeader": true },
     "boards": [{
         "id": "b2", "name": "shed", "role": "learner", "why": null, "since": null, "state": "away",
-        "isStale": false, "isHere": false, "conditions": [], "notes": [],
+        "isStale": false, "isHere": false, "conditions": [],
         "addresses": [], "peerURLs": [], "clientURLs": [], "unreached": "refused", "unknown": null,
         "version": null, "arch": null, "disk": null, "written": null, "card": null,
         "diskFreeBytes": null, "diskSizeBytes": null, "dbUsedBytes": null, "dbQuotaBytes": null
     }, {
         "id": "a1", "name": "hall", "role": "leader", "why": "first", "since": "2026-01-01",
-        "state": "good", "isStale": true, "isHere": true, "conditions": [], "notes": ["slow"],
+        "state": "good", "isStale": true, "isHere": true, "conditions": [],
         "peerURLs": ["https://hall:2380"], "clientURLs": ["http://hall:2379"],
         "addresses": ["hall"], "unreached": null, "unknown": "status not received yet",
         "version": "0.3.0", "arch": "arm", "disk": "1 MB", "written": "2 MB", "card": "9 years",

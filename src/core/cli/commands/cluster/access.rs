@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{self, Rounding, format_duration};
 use solder_client::client::ClientError;
-use solder_client::rpc::{AccessNewRequest, AccessNewResponse, AccessScopedRequest, TokenStatus};
+use solder_client::rpc::{AccessNewRequest, AccessNewResponse, AccessScopedRequest, AccessStatus};
 use solder_cluster::auth::{Rights, Scope};
 
 use super::access_files::{AccessFiles, FileArgs};
@@ -230,16 +230,15 @@ impl WantedToken<'_> {
         .with_code(ErrorCode::Rejected))
     }
 
-    fn has_ttl_of(&self, token: &TokenStatus) -> bool {
+    fn has_ttl_of(&self, token: &AccessStatus) -> bool {
         match (token.ttl, token.granted_ttl) {
             (..0, _) => self.ttl_s == 0,
-            // Of a token that an older version has created, only the remaining time is known.
+            // The whole lifetime is optional.
             (remaining_s, 0) => (1..=self.ttl_s).contains(&remaining_s),
             (_, granted_s) => granted_s == self.ttl_s,
         }
     }
 
-    /// Uses the call that all versions have, if it can express the rights.
     async fn create(&self, session: &Session) -> Result<AccessNewResponse, ClientError> {
         let name = self.name.to_owned();
         let ttl = self.ttl_s;
@@ -268,21 +267,18 @@ impl Report for TokenUnchanged<'_> {
 }
 
 /// Explains how to use a new token. Prints to standard error, so that standard output has only the
-/// URL for `solder login`. `web_ui_url` is the sign-in URL for the web UI, and is empty if the
-/// board runs an older version.
+/// URL for `solder login`. `web_ui_url` is the sign-in URL for the web UI.
 fn print_instructions(name: &str, web_ui_url: &str) {
-    if !web_ui_url.is_empty() {
-        let code = if std::io::stderr().is_terminal() { qr::render(web_ui_url) } else { None };
-        let scan = if code.is_some() { "scan this code, or " } else { "" };
-        if let Some(code) = code {
-            eprintln!("\n{code}");
-        }
-        errln!(
-            "on a phone: {scan}open {web_ui_url}\n  The link works once, for at most 10 \
+    let code = if std::io::stderr().is_terminal() { qr::render(web_ui_url) } else { None };
+    let scan = if code.is_some() { "scan this code, or " } else { "" };
+    if let Some(code) = code {
+        eprintln!("\n{code}");
+    }
+    errln!(
+        "on a phone: {scan}open {web_ui_url}\n  The link works once, for at most 10 \
              minutes. On the first visit, the browser warns about an unknown certificate. Choose \
              to continue"
-        );
-    }
+    );
 
     errln!(
         "on a laptop: run `solder login` and paste the https:// URL that contains /access/. The \

@@ -16,8 +16,9 @@ use solder_base::input;
 use solder_base::secret::Secret;
 use solder_base::system::{check_links, if_exists, rename_durably};
 use solder_base::tls::pem;
-use solder_client::client::{Client, ErrorKind};
-use solder_client::rpc::{AccessEndRequest, AccessNewResponse, AuthenticateRequest};
+use solder_client::client::Client;
+use solder_client::internal::ErrorKind;
+use solder_client::rpc::{AccessNewResponse, AccessRevokeRequest, AuthenticateRequest};
 use solder_cluster::access::AccessUrl;
 use solder_cluster::auth::Credential;
 
@@ -135,8 +136,8 @@ impl<'a> AccessFiles<'a> {
         let Err(error) = self.write_new(&token, &url).await else { return Ok(()) };
 
         let name = self.name;
-        let request = AccessEndRequest { name: name.to_owned(), wires: false };
-        if self.session.client.access_end(&request).await.is_err() {
+        let request = AccessRevokeRequest { name: name.to_owned(), wires: false };
+        if self.session.client.access_revoke(&request).await.is_err() {
             let fix = format!(
                 "The new token is still valid. To start over, run `solder access revoke {name}`"
             );

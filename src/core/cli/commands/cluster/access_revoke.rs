@@ -6,7 +6,7 @@
 
 use serde::Serialize;
 use solder_client::client::ClientError;
-use solder_client::rpc::{AccessEndRequest, AccessEndResponse, DeleteRangeRequest, WireEnds};
+use solder_client::rpc::{AccessRevokeRequest, AccessRevokeResponse, DeleteRangeRequest, WireEnds};
 use solder_cluster::auth::Rights;
 
 use crate::support::prompt;
@@ -16,8 +16,8 @@ pub(super) async fn run(name: &str, removes_rules: bool, session: &Session) -> C
     // The token is revoked before the question, so that it cannot add a rule in the meantime. For
     // any other token than a limited one, the server rejects `wires` and explains why.
     let wires = removes_rules && !is_limited(name, session).await?;
-    let request = AccessEndRequest { name: name.to_owned(), wires };
-    let revoked = match session.client.access_end(&request).await {
+    let request = AccessRevokeRequest { name: name.to_owned(), wires };
+    let revoked = match session.client.access_revoke(&request).await {
         Ok(revoked) => revoked,
         Err(error) if is_repeated(name, &error, session).await? => {
             return report_repeated(name, removes_rules, session);
@@ -140,7 +140,7 @@ struct TokenWire<'a> {
 }
 
 impl<'a> TokenRevoked<'a> {
-    fn new(name: &'a str, response: &'a AccessEndResponse, wires_removed: bool) -> Self {
+    fn new(name: &'a str, response: &'a AccessRevokeResponse, wires_removed: bool) -> Self {
         let wires = response.wires.iter();
         let wires = wires.map(|WireEnds { input, output }| TokenWire { input, output }).collect();
         TokenRevoked { name, wires, wires_removed, unaware: &response.unaware }

@@ -5,11 +5,11 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{self, DurationError};
 use solder_base::types::limits;
-use solder_client::client::ErrorKind;
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest,
-    ClusterSettingsResponse, CompactionRequest, Condition, MemberListRequest, MoveLeaderRequest,
-    RelayAction, conditions,
+    ClusterSettingsResponse, CompactionRequest, Condition, MoveLeaderRequest, RelayAction,
+    conditions,
 };
 
 use super::member_id;
@@ -264,7 +264,7 @@ async fn transfer(target_id: u64, session: &Session) -> CliResult<u64> {
 
 /// Adds the voters' names to the error if the target of the transfer is a learner.
 async fn explain_learner(error: CliError, target_id: u64, session: &Session) -> CliError {
-    let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
+    let list = session.client.known_members().await.unwrap_or_default();
     let (learners, voters): (Vec<_>, Vec<_>) =
         list.members.iter().partition(|member| member.is_learner);
     let Some(target) = learners.iter().find(|member| member.id == target_id) else { return error };
@@ -319,7 +319,7 @@ async fn relay_transfer(target_id: u64, session: &Session) -> CliResult<u64> {
         Err(error) => error,
     };
 
-    let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
+    let list = session.client.known_members().await.unwrap_or_default();
     let member = list.members.iter().find(|member| member.id == leader);
     let name = member.map_or_else(|| format!("member {leader:x}"), name_and_id);
 
@@ -375,7 +375,7 @@ impl Report for Versions {
 
 pub(crate) fn version(session: &Session) -> CliResult {
     let commit = crate::Program::running().commit;
-    // As `etcdctl`, the commands have the flags and the output of an older version than the server.
+    // As `etcdctl`, the commands have the flags and the output of etcdctl 3.5, whatever the server.
     session.etcdctl_text_printer().print(&Versions {
         etcdctl_version: session.as_etcdctl.then_some("3.5.30"),
         version: env!("CARGO_PKG_VERSION"),

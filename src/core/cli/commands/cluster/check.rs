@@ -13,9 +13,7 @@ use serde_json::{Value, json};
 use solder_base::input::natural_order;
 use solder_base::signal::join_all;
 use solder_client::client::ClientError;
-use solder_client::rpc::{
-    LeaseRevokeRequest, Member, MemberListRequest, PutRequest, RelayAction, ResponseHeader,
-};
+use solder_client::rpc::{LeaseRevokeRequest, Member, PutRequest, RelayAction, ResponseHeader};
 
 use super::targets::{self, Target, TargetError};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Status, store};
@@ -104,7 +102,7 @@ pub(crate) async fn run(
     CheckCommand::Perf { prefix }: CheckCommand,
     session: &Session,
 ) -> CliResult {
-    let mut list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
+    let mut list = session.client.known_members().await?;
     list.members.sort_by(|left, right| natural_order(&left.name, &right.name));
     let members = &list.members;
     let whole_cluster = true;

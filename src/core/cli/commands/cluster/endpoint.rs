@@ -17,8 +17,8 @@ use solder_base::types::append_reason;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::FORMING;
 use solder_client::rpc::{
-    AlarmMember, AlarmRequest, Condition, HashKVRequest, HashKVResponse, RangeRequest, RelayAction,
-    StatusResponse,
+    AlarmMember, AlarmRequest, Condition, ConditionsRequest, HashKVRequest, HashKVResponse,
+    RangeRequest, RelayAction, StatusResponse,
 };
 use solder_cluster::startup;
 
@@ -341,16 +341,30 @@ async fn query_each<T>(
     (results, failed)
 }
 
-async fn query_status(target: &Target, session: &Session) -> Outcome<StatusResponse> {
+/// Returns a member's status and its conditions.
+async fn query_status(
+    target: &Target,
+    session: &Session,
+) -> Outcome<(StatusResponse, Vec<Condition>)> {
     let client = session.client.for_endpoint(&target.endpoint);
-    let direct = target.verify(&client, client.status().await, |status| &status.header).await;
+    let direct = async {
+        let status = target.verify(&client, client.status().await, |status| &status.header).await?;
+        if session.as_etcdctl {
+            return Ok((status, Vec::new()));
+        }
+
+        // etcd has no such call.
+        let response = client.call(&ConditionsRequest::default()).await.unwrap_or_default();
+        Ok((status, response.conditions))
+    };
 
     let request = target.relay_request(RelayAction::Status, session);
     let relay = async |reason| {
-        let response = target.relay(&request, reason, session).await;
-        response.map(|response| response.status.unwrap_or_default())
+        let response = target.relay(&request, reason, session).await?;
+        let conditions = if session.as_etcdctl { Vec::new() } else { response.conditions };
+        Ok((response.status.unwrap_or_default(), conditions))
     };
-    or_relayed(direct, relay, target, session).await
+    or_relayed(direct.await, relay, target, session).await
 }
 
 async fn query_hash(target: &Target, revision: i64, session: &Session) -> Outcome<HashKVResponse> {
@@ -376,20 +390,24 @@ async fn query_hash(target: &Target, revision: i64, session: &Session) -> Outcom
 async fn status(targets: &[Target], session: &Session) -> CliResult {
     let query = async |target: &Target| query_status(target, session).await;
     let (results, failed) = query_each(targets, "status", query).await;
-    session.print(&Response::Status(&results))?;
+    let (statuses, conditions): (Vec<_>, Vec<_>) = results
+        .into_iter()
+        .map(|(endpoint, (status, conditions))| ((endpoint, status), conditions))
+        .unzip();
+    session.print(&Response::Status(&statuses))?;
 
     let shows_wear =
         !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
-    for (endpoint, status) in &results {
-        for note in &status.notes {
-            errln!("{endpoint}: {note}");
+    for ((endpoint, status), conditions) in statuses.iter().zip(conditions) {
+        for condition in conditions {
+            errln!("{endpoint}: {condition}");
         }
         if shows_wear && let Some(wear) = &status.wear {
             errln!("{endpoint}: {}", wear.text);
         }
     }
 
-    if results.len() == targets.len() { Ok(()) } else { Err(partial_failure(failed)) }
+    if statuses.len() == targets.len() { Ok(()) } else { Err(partial_failure(failed)) }
 }
 
 async fn hash(targets: &[Target], revision: i64, session: &Session) -> CliResult {

@@ -6,10 +6,11 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input;
 use solder_base::secret::SecretUrl;
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::ClientError;
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::{
-    ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
-    MemberEndResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberListRequest,
+    MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest,
 };
 
@@ -159,7 +160,7 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
         }
     }
 
-    let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
+    let response = session.client.member_remove(&MemberRemoveRequest { id, stolen }).await?;
     session.print_change(
         &Response::MemberChanged {
             id,
@@ -229,7 +230,7 @@ fn removed_id(member: &[String]) -> Option<u64> {
 }
 
 /// Tells the user what someone could still do with the removed board's SD card.
-fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
+fn warn_about_card(id: u64, stolen: bool, response: &MemberRemoveResponse) {
     let invitations = response.invitations.join(", ");
     if !stolen {
         if !invitations.is_empty() {
@@ -414,7 +415,7 @@ async fn explain_conflict<T>(
         result => return Ok(result?),
     };
 
-    let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
+    let list = session.client.known_members().await.unwrap_or_default();
     let has_url = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
     let Some(member) = list.members.iter().find(has_url) else { return Err(error.into()) };
 

@@ -9,7 +9,8 @@ use serde::Serialize;
 use serde_json::Value;
 use solder_api::status::{BoardState, BoardStatus, ClusterStatus, ReceivedStatus};
 use solder_base::input::format_elapsed;
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::ClientError;
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::Condition;
 
 use crate::support::systemd::server_down;
@@ -240,7 +241,7 @@ async fn fetch(session: &Session, path: &str) -> CliResult<ReceivedStatus> {
     match session.client.request_text_with_failover("GET", path, timeout).await {
         Ok(text) => ReceivedStatus::parse(&text).map_err(invalid),
         Err(error) if error.kind() == ErrorKind::HttpStatus(404) => Err(CliError::other(
-            "this server is too old for this command. Use `solder endpoint health` and `solder \
+            "this server is not Solder. Use `solder endpoint health` and `solder \
              member list`",
         )),
         Err(error) => Err(CliError::web_ui_request(&error)),
@@ -277,7 +278,7 @@ mod tests {
 
     #[test]
     fn shows_versions_only_if_they_differ() {
-        let boards = [Some("0.4.0"), None, Some("0.4.0"), Some("0.2.0")].map(|version| {
+        let boards = [Some("1.3.0"), None, Some("1.3.0"), Some("1.2.0")].map(|version| {
             let mut board = BoardStatus::default();
             board.details.version = version.map(str::to_owned);
             board
@@ -286,7 +287,7 @@ mod tests {
         assert!(!board_rows(&boards[..3]).concat().concat().contains("version"));
         let rows = board_rows(&boards);
         assert_eq!(rows[1][3], "version unknown");
-        assert_eq!(rows[3][3], "version 0.2.0");
+        assert_eq!(rows[3][3], "version 1.2.0");
     }
 
     #[test]

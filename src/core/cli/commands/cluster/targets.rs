@@ -12,7 +12,8 @@
 use std::fmt::Display;
 
 use solder_base::input::{Url, natural_order};
-use solder_client::client::{Client, ClientError, Endpoint, ErrorKind};
+use solder_client::client::{Client, ClientError, Endpoint};
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::{Member, RelayAction, RelayRequest, RelayResponse, ResponseHeader};
 use solder_cluster::board;
 

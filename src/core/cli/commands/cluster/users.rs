@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer, ser};
 use serde_json::Value;
 use solder_base::types::{AuthError, KeyRange};
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::ClientError;
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 use solder_base::types::Bytes;
-use solder_client::client::equal;
+use solder_client::internal::equal;
 use solder_client::rpc::CompareOperand::{CreateRevision, ModRevision, Value};
 use solder_client::rpc::{
     Compare, CompareTarget, KeyValue, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_lite::future::or;
 use solder_base::types::Bytes;
+use solder_client::internal::Leaders;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
 use super::lock::{LockTimes, hold, with_lock};
@@ -65,7 +66,7 @@ async fn observe(name: &Bytes, session: &Session) -> CliResult {
     let mut signals = child::stop_signals()?;
 
     let follow = async {
-        let mut leaders = session.client.leaders(name);
+        let mut leaders = Leaders::new(&session.client, name);
         loop {
             let LeaderResponse { header, kv } = leaders.next().await?;
             let response =

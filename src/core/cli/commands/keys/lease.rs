@@ -5,6 +5,7 @@ use clap::Subcommand;
 use serde::Serialize;
 use solder_base::input;
 use solder_client::client::ClientError;
+use solder_client::internal::KeepAlive;
 use solder_client::rpc::{LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
 use crate::{
@@ -98,7 +99,7 @@ fn lease_error(verb: &str, error: &ClientError) -> CliError {
 }
 
 async fn keep_alive_once(id: i64, session: &Session) -> CliResult {
-    let response = session.client.keep_alive(id).once().await.map_err(bad_connection)?;
+    let response = KeepAlive::new(&session.client, id).once().await.map_err(bad_connection)?;
     if response.ttl <= 0 {
         return Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found")
             .with_code(ErrorCode::NotFound));
@@ -127,7 +128,7 @@ impl Report for LeaseEnded {
 }
 
 async fn keep_alive(id: i64, session: &Session) -> CliResult {
-    let mut keep_alive = session.client.keep_alive(id);
+    let mut keep_alive = KeepAlive::new(&session.client, id);
     while let Some(response) = keep_alive.next().await.map_err(bad_connection)? {
         session.print(&Response::KeepAlive(&response))?;
     }

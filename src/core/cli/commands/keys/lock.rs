@@ -19,7 +19,8 @@ use futures_lite::future::or;
 use solder_base::input;
 use solder_base::signal::within;
 use solder_base::types::Bytes;
-use solder_client::client::{ClientError, Turn};
+use solder_client::client::ClientError;
+use solder_client::internal::Turn;
 use solder_client::rpc::{KeyValue, RangeResponse};
 use solder_process::turn::release;
 
@@ -144,7 +145,7 @@ async fn enqueue<'a>(
 ) -> CliResult<Turn<'a>> {
     let deadline = max_wait.and_then(|wait| Instant::now().checked_add(wait));
     loop {
-        match session.client.turn(&os_bytes(name), value.clone(), ttl_s).await {
+        match Turn::new(&session.client, &os_bytes(name), value.clone(), ttl_s).await {
             Err(error)
                 if error.is_transient() && deadline.is_some_and(|at| Instant::now() < at) =>
             {

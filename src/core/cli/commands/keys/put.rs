@@ -8,7 +8,8 @@ use clap::Args;
 use solder_base::input::{self, DATA_MIB_MAX, SizeStyle, format_size, read_bounded};
 use solder_base::types::Bytes;
 use solder_base::types::limits::COMMAND_BYTES_MAX;
-use solder_client::client::{ClientError, ErrorKind, equal};
+use solder_client::client::ClientError;
+use solder_client::internal::{ErrorKind, equal};
 use solder_client::rpc::{
     Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse,
     RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,

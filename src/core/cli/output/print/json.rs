@@ -3,8 +3,8 @@
 //! header fields at the top level.
 
 use solder_client::rpc::{
-    self, Form, InviteStatus, LeaseTimeToLiveResponse, Member, ResponseHeader, ResponseOp,
-    StatusResponse, TokenStatus, TxnResponse, Value, WatchResponse,
+    self, AccessStatus, Form, HashKVResponse, InviteStatus, LeaseTimeToLiveResponse, Member,
+    ResponseHeader, ResponseOp, StatusResponse, TxnResponse, Value, WatchResponse,
 };
 
 use super::{EndpointHealth, MemberListing, Response, Style};
@@ -62,10 +62,9 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
         Response::Status(all) => {
             array(all.iter().map(|(endpoint, response)| status(endpoint, response)))
         }
-        Response::Hashes(all) => array(
-            all.iter()
-                .map(|(endpoint, response)| with_endpoint(endpoint, "HashKV", encode(response))),
-        ),
+        Response::Hashes(all) => {
+            array(all.iter().map(|(endpoint, response)| hash(endpoint, response)))
+        }
         Response::Snapshot(summary) => ObjectWriter::new()
             .raw("hash", summary.hash)
             .raw("revision", summary.revision.0)
@@ -208,7 +207,7 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .end()
 }
 
-fn access_token(token: &TokenStatus) -> String {
+fn access_token(token: &AccessStatus) -> String {
     ObjectWriter::new()
         .field("name", &token.name)
         .raw("readOnly", token.read_only)
@@ -236,7 +235,12 @@ fn invitation(invite: &InviteStatus) -> String {
 fn members(listing: &MemberListing, hex: bool) -> String {
     let response = &listing.list;
     if listing.is_plain() && !hex {
-        return encode(response);
+        // etcdctl does not print the boards' keys.
+        let mut shown = response.clone();
+        for member in &mut shown.members {
+            member.https_key.clear();
+        }
+        return encode(&shown);
     }
 
     let object = if listing.is_plain() {
@@ -290,10 +294,22 @@ fn health(health: &EndpointHealth) -> String {
         .end()
 }
 
+/// Omits the fields that etcdctl does not print.
 fn status(endpoint: &str, status: &StatusResponse) -> String {
-    // Omit the fields that etcdctl does not print.
-    let shown = StatusResponse { notes: Vec::new(), wear: None, ..status.clone() };
+    let shown = StatusResponse {
+        storage_version: String::new(),
+        db_size_quota: 0,
+        downgrade_info: None,
+        wear: None,
+        ..status.clone()
+    };
     with_endpoint(endpoint, "Status", encode(&shown))
+}
+
+/// Omits the field that etcdctl does not print.
+fn hash(endpoint: &str, hash: &HashKVResponse) -> String {
+    let shown = HashKVResponse { hash_revision: 0, ..hash.clone() };
+    with_endpoint(endpoint, "HashKV", encode(&shown))
 }
 
 fn with_endpoint(endpoint: &str, name: &str, inner: String) -> String {

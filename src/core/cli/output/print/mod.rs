@@ -101,7 +101,7 @@ pub(crate) enum Response<'a> {
     Invited(&'a rpc::InviteResponse),
     Invites(&'a rpc::InviteListResponse),
     AccessTokenCreated(&'a rpc::AccessNewResponse),
-    AccessTokens(&'a rpc::TokenListResponse),
+    AccessTokens(&'a rpc::AccessListResponse),
     AuthStatus(&'a rpc::AuthStatusResponse),
     Users(&'a rpc::AuthUserListResponse),
     /// The user name and the response.

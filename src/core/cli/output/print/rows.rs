@@ -6,7 +6,7 @@ use std::time::Duration;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_base::logging;
 use solder_client::rpc::{
-    ClusterSettingsResponse, HashKVResponse, InviteStatus, Member, StatusResponse, TokenStatus,
+    AccessStatus, ClusterSettingsResponse, HashKVResponse, InviteStatus, Member, StatusResponse,
 };
 use solder_cluster::auth::Scope;
 
@@ -190,7 +190,7 @@ fn invitation(invite: &InviteStatus) -> Row {
 }
 
 /// If the rights differ between keys, the column Keys names them: `read and write: a/ b/; read: c/`.
-fn access_token(token: &TokenStatus) -> Row {
+fn access_token(token: &AccessStatus) -> Row {
     let mut scope = Scope {
         write_prefixes: token.write_prefixes.clone(),
         read_prefixes: token.read_prefixes.clone(),

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use solder_base::input::percent_encode;
-use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, send_plain};
+use solder_client::client::Endpoint;
+use solder_client::internal::{PlainAnswer, PlainRequest, send_plain};
 use solder_peer::token_label;
 
 use crate::join::{Discovery, JoinUrl, RegisteredBoard, Registrations};

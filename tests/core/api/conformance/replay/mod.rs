@@ -31,15 +31,12 @@ pub(crate) const SINGLE_MEMBER_ONLY: [&str; 3] =
     ["cluster", "maintenance_corrupt", "maintenance_nospace"];
 
 /// The cases that get up to three attempts in a cluster. On a busy machine, short leases expire too
-/// early, and the leader's status has notes about slow members.
+/// early.
 const TIMING_SENSITIVE: [&str; 4] =
     ["json_body", "lease_expiry", "maintenance_basic", "watch_lease_expiry"];
 
 /// A follower rejects all requests to this path.
 const LEADER_ONLY_PATH: &str = "/v3/maintenance/transfer-leadership";
-
-/// How a status differs if the leader advises longer timeouts, which is right on a busy machine.
-const TIMEOUT_ADVICE: &str = "notes: expected null, got [\"the timeouts are too short";
 
 pub(crate) struct Case {
     pub(crate) name: String,
@@ -97,17 +94,12 @@ impl Case {
             }
 
             failures = run_steps(address, &self.name, &steps);
-            failures.retain(|failure| !is_only_timeout_advice(failure));
             if failures.is_empty() {
                 break;
             }
         }
         failures
     }
-}
-
-fn is_only_timeout_advice(failure: &Failure) -> bool {
-    failure.differences.iter().all(|difference| difference.starts_with(TIMEOUT_ADVICE))
 }
 
 pub(crate) fn load_cases() -> Vec<Case> {

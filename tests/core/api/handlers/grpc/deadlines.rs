@@ -30,7 +30,7 @@ fn a_deadline_in_the_middle_of_a_message_cancels_the_stream() {
             client.open_with_timeout(RANGE, &range, "3S").await,
             client.open_with_timeout(TXN, &txn, "3S").await,
             client.open_with_timeout(WATCH, &rpc::WatchRequest::Create(history), "3S").await,
-            client.open_with_timeout(SNAPSHOT, &rpc::FullSnapshotRequest::default(), "3S").await,
+            client.open_with_timeout(SNAPSHOT, &rpc::SnapshotRequest::default(), "3S").await,
         ];
         for mut call in calls {
             assert_eq!(call.reset_reason().await, h2::Reason::CANCEL);

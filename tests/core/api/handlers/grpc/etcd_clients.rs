@@ -3,7 +3,7 @@
 //! `ApiFixture` runs a server with default settings in the test's process, and `GrpcClient` is a
 //! minimal gRPC client.
 
-use solder_client::rpc::{self, v3_6};
+use solder_client::rpc;
 
 use super::client::{GrpcClient, Status, code, encode, run};
 use super::requests::{RANGE, get_request};
@@ -54,12 +54,12 @@ fn status_has_the_fields_of_etcd_3_6() {
     run(async {
         let mut client = GrpcClient::connect(&server).await;
 
-        let status: v3_6::StatusResponse =
-            client.unary(&maintenance("Status"), &v3_6::StatusRequest {}).await.unwrap();
+        let status: rpc::StatusResponse =
+            client.unary(&maintenance("Status"), &rpc::StatusRequest {}).await.unwrap();
 
         assert_eq!(status.storage_version, "3.6.0");
         assert_eq!(status.db_size_quota, 2 << 30);
-        assert_eq!(status.downgrade_info, Some(v3_6::DowngradeInfo::default()));
+        assert_eq!(status.downgrade_info, Some(rpc::DowngradeInfo::default()));
     });
 }
 
@@ -71,8 +71,8 @@ fn any_user_can_read_a_version_that_the_go_client_3_7_accepts() {
     run(async {
         let mut client = GrpcClient::connect(&server).await;
 
-        let request = encode(&v3_6::StatusRequest {});
-        let status: v3_6::StatusResponse =
+        let request = encode(&rpc::StatusRequest {});
+        let status: rpc::StatusResponse =
             client.unary_raw(&maintenance("Status"), &[("token", &token)], request).await.unwrap();
 
         assert!(status.version.starts_with("3.6."), "{}", status.version);
@@ -89,8 +89,8 @@ fn a_hash_names_its_revision() {
 
         // 0 means the current revision. The last response comes from the cache.
         for (requested, expected) in [(0, 3), (2, 2), (3, 3)] {
-            let request = v3_6::HashKVRequest::default().revision(requested);
-            let response: v3_6::HashKVResponse =
+            let request = rpc::HashKVRequest { revision: requested };
+            let response: rpc::HashKVResponse =
                 client.unary(&maintenance("HashKV"), &request).await.unwrap();
 
             assert_eq!(response.hash_revision, expected);
@@ -104,11 +104,11 @@ fn every_message_of_a_snapshot_has_the_storage_version() {
     server.send_ok("PUT", "/kv/a", vec![7; 100_000]);
     run(async {
         let mut client = GrpcClient::connect(&server).await;
-        let request = v3_6::FullSnapshotRequest::default();
+        let request = rpc::SnapshotRequest::default();
         let mut snapshot = client.send_request(&maintenance("Snapshot"), &request).await;
 
         let mut versions = Vec::new();
-        while let Ok(message) = snapshot.receive::<v3_6::SnapshotResponse>().await {
+        while let Ok(message) = snapshot.receive::<rpc::SnapshotResponse>().await {
             versions.push(message.version);
         }
 

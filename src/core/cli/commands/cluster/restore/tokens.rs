@@ -14,7 +14,7 @@ pub(super) fn prompt_early(
     client: &Client,
     saved: Vec<String>,
 ) -> CliResult<Option<String>> {
-    let Ok(list) = async_io::block_on(client.accesses()) else { return Ok(given) };
+    let Ok(list) = async_io::block_on(client.access_tokens()) else { return Ok(given) };
     let mut names: Vec<String> = list.accesses.into_iter().map(|token| token.name).collect();
     let Some(choice) = given.or_else(|| prompt_for_tokens(&names)) else { return Ok(None) };
 

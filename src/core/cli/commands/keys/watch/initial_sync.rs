@@ -3,7 +3,8 @@
 //! To *handle* a change is to print it and pass it to the user's command (the *hook*), if any. The
 //! client's `Follower` finds the changes, also after a compaction or a restore.
 
-use solder_client::client::{ClientError, FollowStep, Follower};
+use solder_client::client::ClientError;
+use solder_client::internal::{FollowStep, Follower};
 use solder_client::rpc::WatchCreateRequest;
 
 use super::hook::Hook;

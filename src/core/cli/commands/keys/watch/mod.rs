@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use clap::Args;
 use solder_base::types::{AuthError, KeyRange};
-use solder_client::client::{ErrorKind, Watch};
+use solder_client::client::Watch;
+use solder_client::internal::ErrorKind;
 use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 
 use self::hook::{Hook, OnFailure};

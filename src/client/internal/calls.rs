@@ -1,11 +1,9 @@
-//! A method of `Client` for each API call. Solder's commands and released programs use them. They
-//! are hidden, because they would bury the methods that most programs need.
+//! A method of `Client` for each API call that Solder's commands make.
 //!
 //! Most are shorthand for `Client::call`, so macros generate them from lines of the form
 //! `method: RequestType;`. The request type determines the path and the response type.
 
-use super::error::Result;
-use super::{Client, Stream};
+use crate::client::{Client, Result, Stream};
 use crate::rpc::{self, Call, StreamCall};
 
 /// The result of the call whose request type is `C`.
@@ -14,10 +12,10 @@ type CallResult<C> = Result<<C as Call>::Response>;
 /// Generates `Client` methods that take a request and send it.
 macro_rules! methods_with_request {
     ($($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
+        #[doc(hidden)]
         impl Client {
             $(
                 $(#[$doc])*
-                #[doc(hidden)]
                 pub async fn $name(&self, request: &rpc::$Request) -> CallResult<rpc::$Request> {
                     self.call(request).await
                 }
@@ -29,10 +27,10 @@ macro_rules! methods_with_request {
 /// Generates `Client` methods that take no arguments and send the default request.
 macro_rules! methods_without_request {
     ($($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
+        #[doc(hidden)]
         impl Client {
             $(
                 $(#[$doc])*
-                #[doc(hidden)]
                 pub async fn $name(&self) -> CallResult<rpc::$Request> {
                     self.call(&rpc::$Request::default()).await
                 }
@@ -52,9 +50,10 @@ methods_with_request! {
     lease_revoke: LeaseRevokeRequest;
     lease_time_to_live: LeaseTimeToLiveRequest;
 
+    member_list: MemberListRequest;
     member_add: MemberAddRequest;
     /// Removes a member. The response lists the invitations with which it could join again.
-    member_end: MemberEndRequest;
+    member_remove: MemberRemoveRequest;
     member_update: MemberUpdateRequest;
     member_promote: MemberPromoteRequest;
     cluster_set: ClusterSetRequest;
@@ -66,7 +65,7 @@ methods_with_request! {
     access_new: AccessNewRequest;
     /// Revokes an access token. Reports the wires (rules by which an input drives an output) to
     /// outputs it could control, and the boards that still accept it.
-    access_end: AccessEndRequest;
+    access_revoke: AccessRevokeRequest;
 
     user_add: AuthUserAddRequest;
     user_get: AuthUserGetRequest;
@@ -89,7 +88,7 @@ methods_with_request! {
 methods_without_request! {
     leases: LeaseLeasesRequest;
 
-    /// Lists the members known to the member that responds, with the hashes of their HTTPS keys.
+    /// Lists the members known to the member that responds. That needs no leader.
     known_members: MemberListRequest;
     /// Makes the member that receives the request generate a new key. Solder extension.
     member_renew_key: MemberRenewKeyRequest;
@@ -114,24 +113,17 @@ methods_without_request! {
     defragment: DefragmentRequest;
 }
 
+#[doc(hidden)]
 impl Client {
     /// Makes the member with this ID generate a new key. Solder extension.
-    #[doc(hidden)]
     pub async fn member_renew_key_of(&self, id: u64) -> CallResult<rpc::MemberRenewKeyOfRequest> {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await
     }
 
-    /// Streams a backup as [`SnapshotResponse`](rpc::SnapshotResponse) messages. The last one holds
-    /// the SHA-256 of the preceding data.
-    pub async fn snapshot(&self) -> Result<Stream> {
-        self.snapshot_with_invitations(b"").await
-    }
-
     /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller
     /// has the CA key.
-    #[doc(hidden)]
     pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Result<Stream> {
-        let request = rpc::FullSnapshotRequest { authority: authority.into() };
-        self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await
+        let request = rpc::SnapshotRequest { authority: authority.into() };
+        self.stream_with(rpc::SnapshotRequest::TARGET.path, &[], &rpc::encode(&request)).await
     }
 }

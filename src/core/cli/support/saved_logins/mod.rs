@@ -7,9 +7,11 @@
 //!     ca.crt            0644   the selected login's CA certificate, for curl and other programs
 //! ```
 //!
-//! Older versions use only `login.toml` and `ca.crt`, so `login.toml` overrides its copy in
-//! `logins.toml`. A change locks the directory and writes `logins.toml` first. Neither a crash nor
-//! a concurrent command can then lose a login.
+//! Most commands read only `login.toml`, so that file overrides its copy in `logins.toml`. A change
+//! locks the directory and writes `logins.toml` first. Neither a crash nor a concurrent command can
+//! then lose a login.
+
+mod migrate;
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -20,8 +22,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::system::{if_exists, rename_durably, with_suffix, write_atomic};
-use solder_base::tls::{pem, read_certificates, sha256};
-use solder_client::rpc::KnownMembersResponse;
+use solder_base::tls::pem;
+use solder_client::rpc::MemberListResponse;
 
 use super::login::Login;
 use crate::{CliError, CliResult, ErrorCode};
@@ -52,7 +54,7 @@ struct Entry {
 /// All logins of this user.
 pub(crate) struct SavedLogins {
     entries: Vec<Entry>,
-    /// Whether the first entry is selected. An older version's `logout` leaves none selected.
+    /// Whether the first entry is selected. None is selected if `login.toml` is missing.
     has_selected: bool,
 }
 
@@ -79,9 +81,8 @@ impl SavedLogins {
         let mut saved = SavedLogins { entries: list.logins, has_selected: false };
 
         if let Some(login) = read_toml::<Login>(&dir.join(SELECTED_FILE))? {
-            let certificates = read_certificates(&dir.join(CA_FILE)).unwrap_or_default();
-            let ca = certificates.iter().find(|der| sha256(der) == login.url().pin);
-            saved.select(login, ca.map(|der| &der[..]));
+            let ca = migrate::read_ca(&dir, &login);
+            saved.select(login, ca.as_deref());
         }
         Ok(saved)
     }
@@ -169,7 +170,7 @@ impl SavedLogins {
 
     /// Applies a member list that was fetched with `used`. The cluster's other logins get the list
     /// too, so that a rarely used login does not keep trusting a removed board.
-    pub(crate) fn learn_members(&mut self, used: &Login, list: &KnownMembersResponse) {
+    pub(crate) fn learn_members(&mut self, used: &Login, list: &MemberListResponse) {
         for Entry { login, .. } in &mut self.entries {
             if login == used || login.trusts_boards_of(used) {
                 *login = login.clone().with_members(list);

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use solder_common::signal::first_finished;
 
-use super::{Client, ClientError, Options};
+use crate::client::{Client, ClientError, Options};
 use crate::rpc::conditions::BOARD_OFFLINE;
-use crate::rpc::{Condition, ConditionsRequest, MemberListRequest, MemberListResponse};
+use crate::rpc::{Condition, MemberListRequest, MemberListResponse};
 
 /// The timeout for each endpoint. It can be short, because a status request never blocks. All are
 /// queried in parallel.
@@ -20,12 +20,12 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const UNRESPONSIVE: &str = "the server accepts connections but does not respond. Check whether \
                             its process is stopped or its disk is stuck";
 
+#[doc(hidden)]
 impl Client {
     /// Returns the linearizable member list. Without a leader, immediately falls back to one
     /// member's local list.
     ///
     /// The flag is true for the local list, which may be stale.
-    #[doc(hidden)]
     pub async fn members(&self) -> Result<(MemberListResponse, bool), ClientError> {
         // This client fails if there is no leader, instead of waiting for an election.
         let linearizable = MemberListRequest { linearizable: true };
@@ -38,33 +38,20 @@ impl Client {
         }
 
         // A running member responds to this immediately.
-        let local = MemberListRequest { linearizable: false };
-        match self.with_short_timeout().member_list(&local).await {
+        match self.with_short_timeout().known_members().await {
             Ok(list) => Ok((list, true)),
             // The first error is more informative.
             Err(_) => Err(error),
         }
     }
 
-    /// Returns the cluster's problems, as far as the first reachable board knows them. For etcd and
-    /// for early 0.2.0 or earlier, derives them from the status.
-    pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
-        match self.call(&ConditionsRequest {}).await {
-            Ok(response) => Ok(response.conditions),
-            Err(ClientError::Refused { .. }) => self.conditions_from_status().await,
-            Err(error) => Err(error),
-        }
-    }
-
     /// Asks all endpoints, and returns one line that says why the cluster cannot respond. Returns
     /// `None` if no problem is known.
-    #[doc(hidden)]
     pub async fn why(&self) -> Option<String> {
         explain(&self.reports().await)
     }
 
     /// Describes the voters that are offline, if an endpoint knows of any.
-    #[doc(hidden)]
     pub async fn missing_voters(&self) -> Option<String> {
         for report in self.reports().await {
             let Ok(conditions) = report.conditions else { continue };
@@ -96,7 +83,7 @@ impl Client {
     }
 
     /// Returns a client with a short timeout, for calls that a member serves locally.
-    pub(super) fn with_short_timeout(&self) -> Client {
+    pub(crate) fn with_short_timeout(&self) -> Client {
         let command_timeout = STATUS_TIMEOUT.min(self.options().command_timeout);
         Client::new(Options { command_timeout, ..self.current_options() })
     }
@@ -118,8 +105,7 @@ impl Report {
                 Some(reason.unwrap_or_default())
             }
             Err(ClientError::DeadlineExceeded) => Some(UNRESPONSIVE.to_owned()),
-            // The server responds, but does not support this call. It is another version, or not
-            // Solder.
+            // The server responds, but rejects the call.
             Err(ClientError::Refused { .. }) => None,
             Err(error) => Some(error.to_string()),
         }
@@ -176,13 +162,18 @@ fn blocking_condition(conditions: &[Condition]) -> Option<&Condition> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rpc::conditions::{CARD_WEAR, FORMING, NO_QUORUM};
 
-    const SLOW: &str = "round trips of 900 ms";
-    const NO_LEADER: &str = "no leader: 1 of 3 voters reachable";
+    fn harmless() -> Condition {
+        CARD_WEAR.with("the SD card wears out", "")
+    }
 
-    fn responding(endpoint: &str, notes: &[&str]) -> Report {
-        let conditions = notes.iter().map(|note| Condition::from_note(note)).collect();
-        Report { endpoint: endpoint.into(), conditions: Ok(conditions) }
+    fn no_leader() -> Condition {
+        NO_QUORUM.with("no leader: 1 of 3 voters reachable", "")
+    }
+
+    fn responding(endpoint: &str, conditions: &[Condition]) -> Report {
+        Report { endpoint: endpoint.into(), conditions: Ok(conditions.to_vec()) }
     }
 
     fn unreachable(endpoint: &str) -> Report {
@@ -192,24 +183,27 @@ mod tests {
 
     #[test]
     fn ignores_conditions_that_do_not_block_requests() {
-        let reports = [responding("a:1", &[SLOW]), responding("b:1", &[])];
+        let reports = [responding("a:1", &[harmless()]), responding("b:1", &[])];
 
         assert_eq!(explain(&reports), None);
     }
 
     #[test]
     fn omits_the_name_of_the_only_endpoint() {
-        let leaderless = responding("a:1", &[SLOW, NO_LEADER]);
-        assert_eq!(explain(&[leaderless]).as_deref(), Some(NO_LEADER));
+        let leaderless = responding("a:1", &[harmless(), no_leader()]);
+        assert_eq!(explain(&[leaderless]), Some(no_leader().details));
 
-        let waiting = responding("a:1", &["waiting for 1 more"]);
+        let waiting = responding("a:1", &[FORMING.with("waiting for 1 more", "")]);
         assert_eq!(explain(&[waiting]).as_deref(), Some("waiting for 1 more"));
     }
 
     #[test]
     fn suggests_a_healthy_endpoint() {
-        let reports =
-            [responding("a:1", &[SLOW, NO_LEADER]), unreachable("b:1"), responding("c:1", &[])];
+        let reports = [
+            responding("a:1", &[harmless(), no_leader()]),
+            unreachable("b:1"),
+            responding("c:1", &[]),
+        ];
 
         let expected = "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; \
                         c:1 has a leader. Use --endpoints c:1";

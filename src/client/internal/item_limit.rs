@@ -19,10 +19,9 @@ thread_local! {
 }
 
 /// A message has more list items than its limit allows.
-pub(super) struct TooManyItems;
+pub(crate) struct TooManyItems;
 
 /// Runs a decoder. Returns `None` if all its lists together have more than this many items.
-#[doc(hidden)]
 pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Option<T> {
     BUDGET.set(Budget::Remaining(items_max));
     let decoded = decode();
@@ -35,7 +34,7 @@ pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Optio
 }
 
 /// Counts one list item against the limit.
-pub(super) fn count_item() -> Result<(), TooManyItems> {
+pub(crate) fn count_item() -> Result<(), TooManyItems> {
     match BUDGET.get() {
         Budget::Unlimited => Ok(()),
         Budget::Remaining(0) | Budget::Exceeded => {

@@ -1,13 +1,14 @@
 //! Classifies error messages, so that no other code has to look at them.
 //!
 //! Most kinds are etcd's fixed messages, which are part of its protocol. Whether a request is
-//! repeated depends on them only if the server does not name the error's class (see `fault`).
+//! repeated depends on them only if the server does not name the error's class (see `ErrorClass`).
 
 use solder_common::types::{AuthError, Error};
 
-/// Precedes the status in the message for a response that is not an API error. Existing programs
-/// match it.
-pub(super) const HTTP_STATUS_PREFIX: &str = "the server answered ";
+use crate::client::ClientError;
+
+/// Precedes the status in the message for a response that is not an API error.
+pub(crate) const HTTP_STATUS_PREFIX: &str = "the server answered ";
 
 /// The cause of a failed request, as far as callers act on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +39,6 @@ pub enum ErrorKind {
     MessageTooLarge,
     /// etcd's JSON gateway rejects client certificates that have a common name.
     CommonNameRejected,
-    /// Early 0.2.0 rejects timed device commands as invalid levels.
-    UnknownLevel,
-    /// A device command was not applied, because the device's board does not respond.
-    BoardOffline,
-    /// A device command was not applied, because a limit keeps the output off.
-    BlockedByLimit,
     /// An HTTP error without an API error in its body, such as 404 for an unknown route.
     HttpStatus(u16),
 
@@ -63,14 +58,8 @@ pub enum ErrorKind {
 /// Parts of the messages of servers, for errors without a fixed text. The first match counts.
 const SERVER_PHRASES: &[(&str, ErrorKind)] = &[
     ("received message larger than max", ErrorKind::MessageTooLarge),
-    ("is no level", ErrorKind::UnknownLevel),
     ("etcdserver:", ErrorKind::OtherEtcd),
     ("context deadline", ErrorKind::OtherEtcd),
-    // The reason for an unknown outcome can quote a device's program, and so any phrase below.
-    (": the outcome is unknown: ", ErrorKind::Other),
-    (" is offline, so the command was not sent", ErrorKind::BoardOffline),
-    (", so the command was withdrawn", ErrorKind::BoardOffline),
-    (": a limit keeps it off: ", ErrorKind::BlockedByLimit),
 ];
 
 /// Parts of the reasons why a connection failed. The first match counts. The words with capitals
@@ -104,6 +93,23 @@ const FIXED_ERRORS: [(Error, ErrorKind); 11] = [
     (Error::TooManyOps, ErrorKind::TooManyOps),
     (Error::RequestTooLarge, ErrorKind::RequestTooLarge),
 ];
+
+#[doc(hidden)]
+impl ClientError {
+    /// The cause of the error, where its variant and code are not specific enough.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            ClientError::Refused { message, .. } => ErrorKind::of_message(message),
+            ClientError::Unreachable(attempts) => {
+                let reasons: Vec<&str> =
+                    attempts.iter().map(|(_, reason)| reason.as_str()).collect();
+                ErrorKind::of_connections(&reasons)
+            }
+            ClientError::Broken { what, .. } => ErrorKind::of_connections(&[what]),
+            ClientError::DeadlineExceeded | ClientError::TooLarge { .. } => ErrorKind::Other,
+        }
+    }
+}
 
 impl ErrorKind {
     /// Classifies a server's error message.
@@ -141,7 +147,7 @@ impl ErrorKind {
     }
 
     /// Classifies the reasons why connections to one or more endpoints failed.
-    pub(super) fn of_connections(reasons: &[&str]) -> ErrorKind {
+    pub(crate) fn of_connections(reasons: &[&str]) -> ErrorKind {
         find_phrase(CONNECTION_PHRASES, reasons)
     }
 
@@ -188,7 +194,7 @@ impl ErrorKind {
 }
 
 /// Returns whether a server has rejected a request because it cannot serve any for now.
-pub(super) fn is_unavailable(message: &str) -> bool {
+pub(crate) fn is_unavailable(message: &str) -> bool {
     let errors = [Error::NoLeader, Error::NotReady, Error::IsLearner, Error::TooManyRequests];
     errors.iter().any(|error| message.starts_with(&error.to_string()))
         || message.ends_with("too many connections")
