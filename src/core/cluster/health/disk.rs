@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use solder_base::input::{SizeStyle, format_elapsed, format_size};
-use solder_base::types::notes::NO_LEADER;
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions};
 
@@ -194,7 +193,7 @@ pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condi
 
     for condition in all {
         if condition.is(conditions::NO_LEADER) || condition.is(conditions::LEADER_UNREACHABLE) {
-            let details = format!("{NO_LEADER}: a voter with a hung disk cannot vote or lead");
+            let details = "no leader: a voter with a hung disk cannot vote or lead";
             *condition = conditions::NO_LEADER.with(details, "");
         }
     }

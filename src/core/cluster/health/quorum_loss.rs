@@ -9,7 +9,6 @@
 
 use std::time::{Duration, Instant};
 
-use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER};
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
 
@@ -126,7 +125,7 @@ impl Health {
         }
 
         if self.engine.raft().has_history_conflict() {
-            let details = format!("{NO_LEADER}: the boards have conflicting data");
+            let details = "no leader: the boards have conflicting data";
             let fix = "follow the advice for `data-conflict` in `solder status`";
             return Some(conditions::NO_LEADER.with(details, fix));
         }
@@ -147,14 +146,14 @@ impl Health {
 
         let has_quorum = view.voters().len() - wait.voters.len() >= view.membership().quorum_size();
         if !has_quorum {
-            let details = format!("{NO_LEADER}: after a power cut, waiting for {names} to start");
+            let details = format!("no leader: after a power cut, waiting for {names} to start");
             let fix = "wait for the missing boards to boot, or check their power and network";
             return Some(conditions::NO_LEADER.with(details, fix));
         }
 
         let remaining = self.engine.timing().heartbeat * wait.remaining_ticks;
         let details = format!(
-            "{NO_LEADER}: after a power cut, waiting up to {} s for {names} to start, so that no \
+            "no leader: after a power cut, waiting up to {} s for {names} to start, so that no \
              recent write is lost",
             remaining.as_millis().div_ceil(1000)
         );
@@ -170,7 +169,7 @@ impl Health {
             return None;
         }
 
-        let details = format!("{MISSING_VOTERS}: {}", format_missing(&missing));
+        let details = format!("not all voters are reached: {}", format_missing(&missing));
         let fix = format!("start the missing boards. {}", self.replacement_advice("NAME"));
         Some(conditions::BOARD_OFFLINE.with(details, fix))
     }
@@ -270,7 +269,7 @@ impl VoterConnectivity {
         let count = self.reachable.len();
         let voters = self.voter_count();
         let names = self.reachable.join(", ");
-        let summary = format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names})");
+        let summary = format!("no leader: {count} of {voters} voters are reachable ({names})");
 
         if let Some(rolled_back) = &self.rolled_back
             && count.saturating_sub(rolled_back.count) < self.quorum_size()
@@ -307,7 +306,7 @@ impl VoterConnectivity {
             if count == 0 { String::new() } else { format!(" ({})", self.reachable.join(", ")) };
         let learner = if self.is_voter { "" } else { "this board is a learner. " };
         let details = format!(
-            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: \
+            "no leader: {learner}{count} of {voters} voters reachable{names}. Unreachable: \
              {missing}. Writes and linearizable reads need a quorum of {needed}",
             voters = self.voter_count(),
             missing = format_missing(&self.missing),

@@ -13,7 +13,6 @@
 use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
-use solder_base::types::notes::NO_LEADER;
 use solder_base::types::{EntryId, Index, NodeId, scaled_timeout};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
@@ -96,7 +95,7 @@ impl RollbackLog {
 
         let may_remind = self.reminders.try_acquire(now).is_some();
         if may_remind {
-            log::warn!("{NO_LEADER}: {problem}");
+            log::warn!("no leader: {problem}");
         }
     }
 }

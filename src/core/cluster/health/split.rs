@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use solder_base::types::NodeId;
-use solder_base::types::notes::NO_LEADER;
 use solder_client::rpc::{Condition, conditions};
 
 use crate::engine::{Departure, Engine};
@@ -134,7 +133,7 @@ impl SplitDetector {
         let rejoin = format!("{} on each board of this cluster", rejoin_at(engine, &name));
         if !engine.view().has_leader() {
             let details = format!(
-                "{NO_LEADER}: this cluster was replaced. {name} was {departure}, and continues \
+                "no leader: this cluster was replaced. {name} was {departure}, and continues \
                  without this board"
             );
             return Some(conditions::CLUSTER_REPLACED.with(details, rejoin));

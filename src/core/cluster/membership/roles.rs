@@ -1,7 +1,6 @@
 //! Reports why each member is a voter or a learner, and whether it is reachable (its `Contact`).
 
 use solder_base::logging::with_member_names;
-use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 use solder_base::types::{Error, NodeId};
 use solder_peer::PeerReachability;
 use solder_replica::autopilot::Contact;
@@ -72,7 +71,7 @@ impl MembershipHandle<'_> {
             return (Contact::Reachable, "this board".to_owned());
         }
         let Some(link) = links.iter().find(|link| link.id == id) else {
-            return (Contact::Unreachable, UNREACHABLE.to_owned());
+            return (Contact::Unreachable, "not reached".to_owned());
         };
 
         let is_connected = link.disconnected_for.is_none();
@@ -81,10 +80,10 @@ impl MembershipHandle<'_> {
             (Contact::Reachable, "connected to this board".to_owned())
         } else if is_trying {
             let details = self.engine.view().describe_unreachable(link);
-            (Contact::Unreachable, format!("{UNREACHABLE} ({details})"))
+            (Contact::Unreachable, format!("not reached ({details})"))
         } else {
-            let status = format!("{REACHABILITY_UNKNOWN}: only a leader connects to this member");
-            (Contact::Pending, status)
+            let status = "no answer yet: only a leader connects to this member";
+            (Contact::Pending, status.to_owned())
         }
     }
 }

@@ -10,7 +10,6 @@ mod error;
 mod hex;
 mod id;
 pub mod limits;
-pub mod notes;
 mod private;
 mod range;
 

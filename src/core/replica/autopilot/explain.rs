@@ -11,7 +11,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use solder_base::input::format_elapsed;
 use solder_base::types::NodeId;
-use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 
 use super::plan::Planner;
 use super::{MemberState, MembershipStep};
@@ -97,8 +96,8 @@ impl RoleReason {
 
     /// Describes a member that has not yet responded to a leader that was only just elected.
     pub fn pending(id: NodeId, is_voter: bool) -> RoleReason {
-        let state = format!("{REACHABILITY_UNKNOWN}: the leader was just elected");
-        RoleReason::new(id, is_voter, Contact::Pending, &state)
+        let state = "no answer yet: the leader was just elected";
+        RoleReason::new(id, is_voter, Contact::Pending, state)
     }
 
     /// Describes a reachable learner that is too small to vote.
@@ -122,7 +121,7 @@ impl RoleReason {
         if responds {
             RoleReason::new(id, is_voter, Contact::Reachable, "responding")
         } else {
-            RoleReason::new(id, is_voter, Contact::Unreachable, UNREACHABLE)
+            RoleReason::new(id, is_voter, Contact::Unreachable, "not reached")
         }
     }
 }
@@ -148,14 +147,14 @@ pub(super) fn role_reason(plan: &Planner<'_>, member: &MemberState) -> RoleReaso
 fn unreachable_reason(plan: &Planner<'_>, member: &MemberState, time: Duration) -> String {
     let time = format_elapsed(time);
     if !member.is_voter {
-        format!("{UNREACHABLE} for {time}")
+        format!("not reached for {time}")
     } else if !plan.has_quorum() {
-        format!("{UNREACHABLE} for {time}, and the cluster has no quorum")
+        format!("not reached for {time}, and the cluster has no quorum")
     } else if plan.is_dead(member) {
-        format!("{UNREACHABLE} for {time}, will be replaced as soon as a learner can vote")
+        format!("not reached for {time}, will be replaced as soon as a learner can vote")
     } else {
         let replace_after = format_elapsed(plan.settings.replace_after);
-        format!("{UNREACHABLE} for {time}, will be replaced after {replace_after}")
+        format!("not reached for {time}, will be replaced after {replace_after}")
     }
 }
 

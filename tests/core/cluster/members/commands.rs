@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use serde_json::json;
-use solder_base::types::notes::MISSING_VOTERS;
 use test_support::program::is_etcd;
 use test_support::{Cli, Cluster, assert_contains, assert_fields, require, wait};
 
@@ -135,7 +134,7 @@ fn commands_skip_and_name_a_dead_member() {
 
     // Commands that need m0 fail, and name it with its peer address.
     let peer_address = cluster.peer_url(0).trim_start_matches("http://");
-    let missing_voter = format!("{MISSING_VOTERS}: m0 ({peer_address}, ");
+    let missing_voter = format!("not all voters are reached: m0 ({peer_address}, ");
     let add = format!("member add m9 --peer-urls={}", unreachable_url());
     for command in ["move-leader m0", "member remove m2", &add] {
         assert_contains(&cli.fails(command), &missing_voter);

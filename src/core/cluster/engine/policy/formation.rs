@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use solder_base::types::notes::WAITING_FOR;
 use solder_base::types::{AutopilotChange, Bytes, Command, Forming};
 use solder_client::rpc::{Condition, conditions};
 
@@ -116,7 +115,7 @@ pub(crate) fn note(view: &View) -> Option<String> {
     if missing == 0 {
         return None;
     }
-    Some(format!("{WAITING_FOR}{missing} more of {size} boards"))
+    Some(format!("waiting for {missing} more of {size} boards"))
 }
 
 /// While the cluster is forming, reports how many boards are missing and how to continue

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
-use solder_base::types::notes::SENDING;
 use solder_base::types::{NodeId, Revision};
 use solder_client::rpc::{Condition, conditions};
 use solder_replica::{TransferDone, TransferJob};
@@ -160,7 +159,10 @@ impl Transfers {
 
 fn describe_sending(peer: NodeId, progress: &TransferProgress, newest: Revision) -> String {
     let percent = 100 * progress.revision.0.max(0) / newest.0.max(1);
-    format!("{SENDING}{peer}: revision {} of {newest} ({percent} %)", progress.revision)
+    format!(
+        "sending the store to member {peer}: revision {} of {newest} ({percent} %)",
+        progress.revision
+    )
 }
 
 fn describe_receiving(progress: &TransferProgress) -> String {
