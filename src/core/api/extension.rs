@@ -7,14 +7,13 @@ use std::rc::Rc;
 
 use futures_lite::future::ready;
 use solder_base::signal::Boxed;
-use solder_cluster::access::RunningCommand;
 use solder_http::{Closed, Exchange};
 
 use crate::auth::Caller;
 use crate::codec::prometheus::MetricsWriter;
 use crate::codec::text;
 use crate::status::StatusPart;
-use crate::{AnonymousClients, Api, ExtensionRoute, KeyRules};
+use crate::{Api, ExtensionRoute, KeyRules};
 
 /// An extension's part of the API. Its handlers find their state with [`Api::extension`].
 pub trait Extension: Any {
@@ -58,16 +57,6 @@ pub trait Extension: Any {
 
     /// Makes the checks that wait for other machines, so that the next scrape has their results.
     fn after_scrape<'a>(&self, _: &'a Api) -> Boxed<'a, ()> {
-        Box::pin(ready(()))
-    }
-
-    /// Adds the clients on this board that are not among the `announced` commands.
-    fn find_anonymous_clients<'a>(
-        &self,
-        _: &'a Api,
-        _announced: &'a [RunningCommand],
-        _: &'a mut AnonymousClients,
-    ) -> Boxed<'a, ()> {
         Box::pin(ready(()))
     }
 }

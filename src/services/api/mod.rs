@@ -25,9 +25,8 @@ use solder_api::auth::Caller;
 use solder_api::codec::query;
 use solder_api::lists::ListKind;
 use solder_api::status::StatusPart;
-use solder_api::{AnonymousClients, Api, Credentials, Extension, ExtensionRoute, strip_segment};
+use solder_api::{Api, Credentials, Extension, ExtensionRoute, strip_segment};
 use solder_base::signal::{Boxed, Signal};
-use solder_cluster::access::RunningCommand;
 use solder_http::{Closed, Exchange, RequestClass};
 use solder_service_runtime::{Catalog, Query, ServicesHandle};
 
@@ -112,14 +111,5 @@ impl Extension for ServiceApi {
                 log::debug!("cannot probe the services: {error}");
             }
         })
-    }
-
-    fn find_anonymous_clients<'a>(
-        &self,
-        api: &'a Api,
-        announced: &'a [RunningCommand],
-        clients: &'a mut AnonymousClients,
-    ) -> Boxed<'a, ()> {
-        Box::pin(async { clients.old_singletons = singletons::unannounced(api, announced).await })
     }
 }

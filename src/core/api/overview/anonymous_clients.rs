@@ -41,9 +41,6 @@ pub struct AnonymousClients {
     pub error: Option<String>,
     /// See [`RunningCommand::description`].
     pub commands: Vec<String>,
-    /// The units whose singleton has run on this board since before an upgrade. It has no unit
-    /// token, but may have a user.
-    pub old_singletons: Vec<String>,
     /// The other machines that have sent a request without a credential since the server started.
     pub machines: Vec<IpAddr>,
 }
@@ -103,15 +100,9 @@ pub(crate) async fn send_all(
 pub(crate) async fn on_this_board(api: &Api) -> AnonymousClients {
     let mut machines = Vec::from_iter(api.anonymous_machines.0.borrow().iter().copied());
     machines.retain(|address| !is_own_address(*address));
-    let mut clients =
-        AnonymousClients { board: api.member.name(), machines, ..AnonymousClients::default() };
 
-    let commands = running_commands(api).await;
-    for extension in &api.extensions {
-        extension.find_anonymous_clients(api, &commands, &mut clients).await;
-    }
-    clients.commands = describe_anonymous(commands).collect();
-    clients
+    let commands = describe_anonymous(running_commands(api).await).collect();
+    AnonymousClients { board: api.member.name(), error: None, commands, machines }
 }
 
 /// Returns the commands on this board that authentication locks out. They cannot report that to the

@@ -10,8 +10,8 @@ use crate::{CliError, CliResult, ErrorCode, Session};
 pub(super) async fn confirm(session: &Session, is_confirmed: bool) -> CliResult {
     let findings = match fetch(session).await {
         Ok(boards) => boards.iter().flat_map(describe).collect(),
-        // An older server lacks the route. Other errors appear when authentication is enabled.
-        Err(_) => vec![format!("this server cannot list its clients. {UNCHECKED}")],
+        // etcd lacks the route. Other errors appear when authentication is enabled.
+        Err(_) => vec!["this server cannot list its clients".to_owned()],
     };
     if findings.is_empty() {
         return Ok(());
@@ -29,28 +29,20 @@ pub(super) async fn confirm(session: &Session, is_confirmed: bool) -> CliResult 
     Ok(())
 }
 
-const UNCHECKED: &str = "Before version 0.5, solder-render@, solder-mirror@ and solder-singleton@ need a credential too";
-
 async fn fetch(session: &Session) -> CliResult<Vec<AnonymousClients>> {
     let json = session.client.request_text("GET", "/page/anonymous-clients").await?;
     serde_json::from_str(&json).map_err(CliError::other)
 }
 
 fn describe(clients: &AnonymousClients) -> Vec<String> {
-    let AnonymousClients { board, error, commands, old_singletons, machines } = clients;
+    let AnonymousClients { board, error, commands, machines } = clients;
     let mut lines = Vec::new();
 
     if let Some(error) = error {
-        lines.push(format!("{board}: cannot list its clients ({error}). {UNCHECKED}"));
+        lines.push(format!("{board}: cannot list its clients ({error})"));
     }
     for command in commands {
         lines.push(format!("{board}: solder {command}"));
-    }
-    for unit in old_singletons {
-        lines.push(format!(
-            "{board}: the singleton of {unit} has run since before an upgrade. Unless it has \
-             SOLDER_USER, restart its solder-singleton@ unit first"
-        ));
     }
     for address in machines {
         lines.push(format!("{board}: a program on {address}, such as a mirror or a template"));
