@@ -1,8 +1,8 @@
 //! Withdraws the device commands that still wait for their board when their access token ends.
 //!
 //! The board that revokes a token does this before it responds. Every board also does it whenever
-//! it sees a token end. That covers an expiry, an interrupted revocation, and a revocation by an
-//! older version. A board that returns before that has happened checks the token itself.
+//! it sees a token end. That covers an expiry and an interrupted revocation. A board that returns
+//! before that has happened checks the token itself.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::error_format;
 use crate::{CliResult, Format, Output};
 
-/// The result of a command. Its serialized form is the output of `-w json`, so a released field
+/// The result of a command. Its serialized form is the output of `-w json`, so a field
 /// must keep its name and type.
 pub trait Report: Serialize {
     /// Writes the result for people. A list passes `format` on to `Output::list`, which draws

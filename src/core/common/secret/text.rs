@@ -1,5 +1,5 @@
-//! Finds secrets in text of unknown origin, such as a program's output, a record from an older
-//! version, or an error that quotes a credential in the wrong place.
+//! Finds secrets in text of unknown origin, such as a program's output, a stored record, or an
+//! error that quotes a credential in the wrong place.
 //!
 //! ```text
 //!   http://user:password@host/path?query#fragment    a URL, also without a scheme

@@ -133,8 +133,8 @@ impl fmt::Display for Error {
             Error::TooManyRequests => f.write_str("etcdserver: too many requests"),
             Error::RequestTooLarge => f.write_str("etcdserver: request is too large"),
             Error::LargeRequestUnsupported => f.write_str(
-                "etcdserver: not capable: a request above 1.5 MiB or 128 operations needs Solder \
-                 0.3 on every member. Upgrade and start all members first",
+                "etcdserver: not capable: a request above 1.5 MiB or 128 operations needs the \
+                 support of every member. Start all members first",
             ),
             Error::CannotSort(cause) => write!(
                 f,
@@ -150,7 +150,7 @@ impl fmt::Display for Error {
             }
             Error::IsLearner => f.write_str("etcdserver: rpc not supported for learner"),
             Error::NotCapable => f.write_str(
-                "etcdserver: not capable: a member's build does not know this yet: upgrade it \
+                "etcdserver: not capable: a member does not support this request. Upgrade it \
                  first",
             ),
             Error::NoLeader => f.write_str("etcdserver: no leader"),

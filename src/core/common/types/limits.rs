@@ -11,7 +11,7 @@
 /// cluster's limit must not. Longer keys are rejected with `Error::KeyTooLong`.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// The maximum size of an encoded command that all versions accept: the default of etcd's
+/// The maximum size of an encoded command at every feature level: the default of etcd's
 /// `--max-request-bytes`.
 pub const COMMAND_BYTES_MAX: usize = 1_572_864;
 
@@ -31,7 +31,7 @@ pub const ENTRY_OVERHEAD_BYTES: u64 = 96;
 /// for each entry.
 pub const APPEND_ENTRIES_MAX: usize = 65_536;
 
-/// The maximum number of operations in one branch of a transaction that all versions accept: the
+/// The maximum number of operations in one branch of a transaction at every feature level: the
 /// default of etcd's `--max-txn-ops`.
 pub const TXN_OPS_MAX: usize = 128;
 

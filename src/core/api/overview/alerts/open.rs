@@ -17,13 +17,12 @@ pub(super) const SENT_MAX: usize = 200;
 const RECORDED_CONSEQUENCES_MAX: usize = 1000;
 
 const PROBLEMS_KEY: &str = "solder/alerts/sent";
-/// Version 0.4 also keeps the alerts of switches under this key.
 const SWITCHES_KEY: &str = "solder/alerts/switches";
 
 /// The keys that record the open alerts.
 pub(super) const SENT_KEYS: [&str; 2] = [PROBLEMS_KEY, SWITCHES_KEY];
 
-/// In JSON, this is a [`Condition`] with one more field, which version 0.4 ignores.
+/// In JSON, this is a [`Condition`] with one more field, which is optional.
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct OpenAlert {
     #[serde(flatten)]
@@ -105,7 +104,7 @@ mod tests {
     use crate::status::Impact;
 
     #[test]
-    fn shares_its_record_with_version_0_4() {
+    fn reads_a_record_with_or_without_consequences() {
         let condition = BOARD_OFFLINE.with("offline", "check its power").about("shed".into());
         let named = BTreeSet::from([Consequence(Impact::NoInstance, "db".into())]);
         let value = encode(
@@ -114,8 +113,7 @@ mod tests {
         );
 
         assert_eq!(decode(&value)[0].named, named);
-        let released: Vec<Condition> = serde_json::from_slice(&value).unwrap();
-        assert_eq!(released[0], condition);
-        assert_eq!(decode(&serde_json::to_vec(&released).unwrap())[0].condition, condition);
+        let bare = serde_json::to_vec(&[&condition]).unwrap();
+        assert_eq!(decode(&bare)[0].condition, condition);
     }
 }

@@ -3,7 +3,7 @@
 //! Each board lists such alerts in its report, which other boards can read without a quorum. A
 //! board leaves an alert to a board that has sent it, or that has a lower ID and is about to send
 //! it. It asks again after a minute, so a board that fails only delays the alert. Boards that
-//! cannot reach each other, and boards of version 0.4, each send the alert.
+//! cannot reach each other all send the alert.
 
 use solder_client::rpc::Condition;
 

@@ -8,8 +8,8 @@ use solder_config::Dialect;
 
 use crate::{CliError, CliResult};
 
-/// etcd has no command `serve`, so `etcd serve` was written for an older Solder. It means the same
-/// as `solder serve`, so that an upgrade neither moves the data directory nor admits more clients.
+/// etcd has no command `serve`, so `etcd serve` is meant for Solder. It is the same as
+/// `solder serve`, with Solder's defaults for the data directory and for the admitted clients.
 pub(crate) fn dialect(name: &OsStr, args: &[OsString]) -> Dialect {
     let has_serve = args.get(1).is_some_and(|word| word == "serve");
     if name == "etcd" && !has_serve { Dialect::Etcd } else { Dialect::Solder }

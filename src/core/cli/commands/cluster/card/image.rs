@@ -54,8 +54,8 @@ pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
     fs::read(path).map_err(|error| CliError::file(path, &error))
 }
 
-/// Older packages lack the unit that imports the config file from the card. Without dpkg-deb, this
-/// cannot be checked.
+/// The package must have the unit that imports the config file from the card. Without dpkg-deb,
+/// this cannot be checked.
 fn may_have_import_unit(package: &Path) -> bool {
     let Some(output) = dpkg_deb("--contents", package) else { return true };
     output.status.success()

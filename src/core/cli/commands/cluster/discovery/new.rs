@@ -39,8 +39,7 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     let body = session.client.request_text("POST", &format!("/new?size={}", args.size)).await?;
     let Some(mut url) = DiscoveryUrl::parse(&body) else {
         return Err(CliError::other(
-            "the server did not return a discovery URL. It may be an older version of Solder, or \
-             a different program",
+            "the server did not return a discovery URL. It may not be Solder",
         )
         .with_code(ErrorCode::Unsupported));
     };
