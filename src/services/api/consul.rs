@@ -27,7 +27,7 @@ pub(super) fn route(exchange: &Exchange<'_>) -> ExtensionRoute {
     let has_value = |name| query.first(name).is_some_and(|value| !matches!(value, "" | "0"));
     let is_blocking = has_value("index") || has_value("hash");
 
-    // Older clients use the parameter. Some clients send an empty token if they have none.
+    // Consul accepts the parameter too. Some clients send an empty token if they have none.
     let candidates = [query.first("token").map(str::as_bytes), exchange.header("x-consul-token")];
     let token = candidates.into_iter().flatten().find(|token| !token.is_empty());
 

@@ -101,7 +101,7 @@ pub(super) async fn list(
     name: Option<&str>,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    // Clients of earlier versions may add any parameter, for example to bypass a cache.
+    // Clients may add any parameter, for example to bypass a cache.
     let parameters = query::parse(exchange.query())?;
     let query = Query {
         service: authorize_read(api, caller, name).await?,

@@ -69,22 +69,11 @@ impl RecordedDrain {
 
 /// Returns the selected singletons, or none if the client may not read them.
 pub(crate) async fn selected_singletons(
-    board: &str,
     target: &DrainTarget,
     session: &Session,
 ) -> Vec<SingletonState> {
     let mut selected = singletons::fetch(session).await.unwrap_or_default();
     selected.retain(|singleton| target.selects(singleton));
-
-    for singleton in &selected {
-        if singleton.is_running && singleton.holder.is_none() {
-            let name = singleton.keys().name();
-            errln!(
-                "Warning: the holder of the singleton {name} is too old to follow drains. If it \
-                 is {board}, run `sudo systemctl restart solder-singleton@{name}` there"
-            );
-        }
-    }
     selected
 }
 

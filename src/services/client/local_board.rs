@@ -67,19 +67,6 @@ impl LocalBoard<'_> {
         self.send("GET", "/self/board", "").await
     }
 
-    /// Fails if the server is older than 0.3. It would ignore `?id=`, and remove another instance.
-    async fn require_instance_ids(&self) -> CliResult {
-        match self.0.send("GET", "/drains", "").await {
-            Err(BoardError::Rejected { status: 404, .. }) => {
-                let endpoint = self.0.endpoint;
-                Err(CliError::other(format!("{endpoint} does not support --id. Upgrade it first"))
-                    .with_code(ErrorCode::Unsupported))
-            }
-            Err(error @ BoardError::NoResponse(_)) => Err(self.explain(error).of_read()),
-            _ => Ok(()),
-        }
-    }
-
     /// Adds or replaces an instance, and prints the board's warnings. Returns whether that was a
     /// change.
     pub(crate) async fn add(&self, description: &Description) -> CliResult<bool> {
@@ -115,14 +102,7 @@ impl LocalBoard<'_> {
     }
 
     /// Like `remove`, but keeps a permanent instance with the same ID.
-    pub(crate) async fn remove_temporary(
-        &self,
-        id: &InstanceId,
-        instance: &TemporaryInstance,
-    ) -> CliResult {
-        if !id.is_default() {
-            self.require_instance_ids().await?;
-        }
+    pub(crate) async fn remove_temporary(&self, instance: &TemporaryInstance) -> CliResult {
         instance.remove(self.0).await.map_err(|error| self.explain(error))
     }
 
@@ -163,7 +143,6 @@ impl LocalBoard<'_> {
     ) -> CliResult<String> {
         let mut path = format!("/services/{}{suffix}", id.service);
         if !id.is_default() {
-            self.require_instance_ids().await?;
             path += &format!("?id={}", percent_encode(&id.id, &[]));
         }
         self.send(method, &path, body).await

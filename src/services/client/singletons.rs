@@ -69,8 +69,8 @@ impl SingletonMove {
             )
         } else {
             format!(
-                "still runs on {board}, where it may be older than version 0.4. To move it, run \
-                 `sudo systemctl restart solder-singleton@{name}` there"
+                "still runs on {board}. To move it, run `sudo systemctl restart \
+                 solder-singleton@{name}` there"
             )
         };
         format!("the singleton {name} {outcome}")
@@ -104,7 +104,7 @@ pub(crate) async fn forget(
 ) -> CliResult<(String, bool)> {
     let keys = singleton.keys();
     let name = keys.name();
-    if singleton.is_running || singleton.holder.is_some() {
+    if singleton.holder.is_some() {
         let text = format!(
             "Nothing was changed: {name} is an active singleton. Run `sudo systemctl disable --now \
              solder-singleton@{name}` on each board"

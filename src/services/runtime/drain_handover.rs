@@ -130,7 +130,7 @@ impl Handover {
             }
         }
 
-        // This also covers a renamed board, and a drain that version 0.4 has stored without a name.
+        // A drained member must have its current name stored, whether that is outdated or missing.
         let is_drained = self.drains.reasons.keys().any(|target| target.member == self.own_id);
         let needs_name = is_known || is_drained || !transactions.is_empty();
         if needs_name && self.stored_names.get(&self.own_id) != Some(&self.own_name) {

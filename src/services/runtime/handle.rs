@@ -232,7 +232,7 @@ impl ServicesHandle {
 }
 
 /// Returns the hosts of the checks that a request asks for. The default check is not among them,
-/// because older versions accept it for any address. It is still limited when it runs.
+/// because an instance may have any address. It is still limited when it runs.
 fn checked_hosts(request: &ServiceRequest) -> Vec<String> {
     let (checks, address, port) = match request {
         ServiceRequest::Add(service) | ServiceRequest::AddKeepingChecks(service) => {

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::logging::hide_secrets;
 
 use crate::definition::ConsulSettings;
+use crate::legacy::{or_default, without_secrets};
 
 /// A service on one board. Other programs may write such values too, and only need to give an
 /// address.
@@ -90,20 +90,6 @@ pub enum Status {
     /// The instance still counts as healthy.
     Warning,
     Critical,
-}
-
-/// Ignores a value of the wrong type. Versions before 0.3 do not know the field, so a client's key
-/// may use its name for something else.
-fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
-    field: D,
-) -> Result<T, D::Error> {
-    let value = serde_json::Value::deserialize(field)?;
-    Ok(serde_json::from_value(value).unwrap_or_default())
-}
-
-/// Versions before 0.3 publish the whole URL of a failed check, including its query.
-fn without_secrets<'de, D: Deserializer<'de>>(field: D) -> Result<String, D::Error> {
-    Ok(hide_secrets(&String::deserialize(field)?))
 }
 
 /// Longer values are ignored, because every board holds all instances in memory.
@@ -244,7 +230,7 @@ impl Instance {
         if has_warning { self.warning_weight() } else { self.weight }
     }
 
-    /// Ignores ASCII case, because DNS does, and versions before 0.3 publish tags in lower case.
+    /// Ignores ASCII case, because DNS does.
     pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
     }

@@ -27,6 +27,7 @@ mod drain;
 mod drain_handover;
 mod handle;
 mod instance;
+mod legacy;
 mod names;
 mod probe;
 mod publisher;
@@ -63,5 +64,5 @@ pub use self::singletons::{
 };
 
 /// Ends the first line of the response to `PUT /services/NAME` if the instance already had that
-/// definition. Released clients accept no other status, and print any further line as a warning.
+/// definition. Clients accept no other status, and print any further line as a warning.
 pub const UNCHANGED_MARKER: &str = " (unchanged)";

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   singleton/UNIT/LEASE          the lock's queue, in which the oldest key is the holder's.
-//!                                 The value is the board's name, or empty before version 0.3
+//!                                 The value is the board's name
 //!   singleton/.holders/UNIT       `SingletonHolder` as JSON, on the lock's lease
 //!   singleton/.boards/UNIT/BOARD  the board's last error, if any. The key has no lease, so a
 //!                                 singleton that runs nowhere is still known
@@ -43,7 +43,7 @@ const ANNOUNCED_MAX: usize = 50;
 #[serde(default)]
 pub struct SingletonState {
     pub unit: String,
-    /// `None` if no board holds the lock, or if the holder is too old to report its name.
+    /// `None` if no board holds the lock.
     pub holder: Option<String>,
     /// The unit is known to run.
     pub is_running: bool,
@@ -75,7 +75,6 @@ impl SingletonState {
             Some(holder) if self.is_unknown => format!("unknown, last held by {holder}"),
             Some(holder) if self.is_running => format!("running on {holder}"),
             None if self.is_unknown => "unknown".to_owned(),
-            None if self.is_running => "running".to_owned(),
             _ => "not running".to_owned(),
         }
     }
@@ -328,12 +327,13 @@ impl Reports {
     fn holder(&self) -> (Option<String>, bool) {
         match (&self.holder, self.queue.first()) {
             (Some(holder), _) => (Some(holder.board.clone()), holder.is_running),
-            // A board that can report is still starting the unit. For an old version, or a user
-            // who may write only the lock, the lock is the only evidence.
-            (None, Some(QueuedBoard { name, .. })) => {
-                ((!name.is_empty()).then(|| name.clone()), !self.boards.contains_key(name))
+            // A board that can report is still starting the unit. For a user who may write only the
+            // lock, the lock is the only evidence.
+            (None, Some(QueuedBoard { name, .. })) if !name.is_empty() => {
+                (Some(name.clone()), !self.boards.contains_key(name))
             }
-            (None, None) => (None, false),
+            // The lock is free, or another program holds it.
+            (None, _) => (None, false),
         }
     }
 
@@ -365,7 +365,6 @@ mod tests {
     fn a_drained_holder_moves_only_to_a_board_that_can_take_over() {
         let holder = ("singleton/web.service/1f", "shed");
         let standby = ("singleton/web.service/2f", "hall");
-        let old_standby = ("singleton/web.service/2f", "");
         let hall_works = (HALL_FAILED.0, "");
         let drain = ("/_solder/drains/2", "");
 
@@ -378,7 +377,6 @@ mod tests {
             (&[holder, drain, hall_works, standby], true),
             (&[holder, HALL_FAILED, standby, drain], true),
             (&[holder, drain, HALL_FAILED, standby], false),
-            (&[holder, old_standby, drain], true),
         ] {
             assert_eq!(states(keys)[0].is_moving, expected, "{keys:?}");
         }
@@ -401,13 +399,13 @@ mod tests {
     }
 
     #[test]
-    fn an_old_holder_counts_as_running() {
-        let old_holder = ("singleton/web.service/2f", "");
+    fn a_singleton_is_down_while_another_program_holds_its_lock() {
+        let other_program = ("singleton/web.service/2f", "");
         let standby = ("singleton/web.service/1f", "hall");
 
-        let state = &states(&[HALL_FAILED, old_holder, standby])[0];
+        let state = &states(&[HALL_FAILED, other_program, standby])[0];
 
-        assert!(state.is_running);
+        assert!(!state.is_running);
         assert_eq!(state.holder, None);
     }
 

@@ -9,8 +9,8 @@
 //!   UNIT.lock      locked by the singleton that controls the unit
 //! ```
 //!
-//! systemd deletes the directory `NAME` after `release`. A singleton of version 0.2 keeps running
-//! during an upgrade and is released by this code, so the formats in `NAME` must not change.
+//! systemd deletes the directory `NAME` after `release`. A holder keeps running during an upgrade,
+//! and the new binary releases it. So the formats in `NAME` must not change.
 
 use std::env;
 use std::fs::{self, File};
@@ -177,13 +177,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_lease_files_of_version_0_2() {
+    fn parses_a_lease_with_or_without_a_floating_ip() {
         let held = parse_lease("1f 10.0.0.53 eth0").unwrap();
         assert_eq!(held.lease, 0x1f);
         assert_eq!(held.floating_ip.unwrap().interface, "eth0");
 
-        assert!(parse_lease("1f  ").unwrap().floating_ip.is_none());
-        assert!(parse_lease("1f  eth0").unwrap().floating_ip.is_none());
+        assert!(parse_lease("1f").unwrap().floating_ip.is_none());
     }
 
     #[test]

@@ -144,7 +144,7 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
     let target = find_target(args.service.as_ref(), args.id.as_ref(), &board, session).await?;
     let before = visible_drains(&server, &board, &target, session).await;
     let selected = match action {
-        DrainAction::Start { .. } => selected_singletons(&board, &target, session).await,
+        DrainAction::Start { .. } => selected_singletons(&target, session).await,
         DrainAction::End => Vec::new(),
     };
     let text = send(&server, &board, &target, action).await?;

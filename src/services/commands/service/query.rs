@@ -47,7 +47,7 @@ pub(super) async fn list(service: Option<&str>, tags: &[String], session: &Sessi
     listing.warn_if_local();
     let mut services = listing.services;
 
-    // The server may be too old, or the user may read only services.
+    // The user may read only services.
     let singletons = singletons::fetch(session).await.unwrap_or_default();
     let are_singletons_unknown = singletons.iter().any(|singleton| singleton.is_unknown);
     let mut singleton_rows: Vec<_> =

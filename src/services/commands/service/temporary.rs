@@ -38,7 +38,7 @@ pub(super) async fn run(args: ServiceArgs, command: &[OsString], session: &Sessi
     let status = or(exit, keep_registered(&board, &mut instance)).await.status;
 
     // Ignore errors: if the server has stopped, it has already dropped the temporary service.
-    let _ = board.remove_temporary(&id, &instance).await;
+    let _ = board.remove_temporary(&instance).await;
     if status.success() {
         return Ok(());
     }

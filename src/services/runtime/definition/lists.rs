@@ -58,7 +58,7 @@ fn is_quoted(value: &str) -> bool {
 }
 
 /// Splits `KEY=VALUE` pairs at the commas outside quotes.
-pub(super) fn split_outside_quotes(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn split_outside_quotes(text: &str) -> impl Iterator<Item = &str> {
     let mut open_quote = None;
     let mut previous = ' ';
 

@@ -12,7 +12,6 @@ mod consul;
 mod error;
 mod fields;
 mod lists;
-mod released;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -28,6 +27,7 @@ pub use self::consul::{ConsulSettings, TaggedAddress};
 pub use self::error::{DefinitionError, ServiceValueError};
 pub use self::fields::KEYS;
 pub(super) use self::fields::parse_port;
+pub(super) use self::lists::split_outside_quotes;
 pub use self::service::Service;
 pub(super) use self::service::{Check, Origin};
 use super::instance::TXT_KEYS_KEY;
@@ -56,7 +56,7 @@ pub struct Definition {
     /// The instance is not saved, so it does not survive a restart.
     #[serde(skip_serializing_if = "is_default")]
     pub temporary: bool,
-    /// Identifies the program that has added a temporary instance. Empty for older clients.
+    /// Identifies the program that has added a temporary instance. It is optional.
     #[serde(skip_serializing_if = "is_default")]
     pub registrant: String,
     /// `address` may be a loopback address. Only Consul's API sets this.

@@ -127,7 +127,7 @@ impl Service {
         let checks = self.checks.iter().map(|check| check.state(Status::Critical, "")).collect();
         let bytes = Instance { checks, ..instance }.to_json().len();
         let max = match self.origin {
-            // Version 0.2 accepts and publishes such a service, and an error would stop the server.
+            // An error would stop the server, so a service in the config file need only fit now.
             Origin::ConfigFile => VALUE_BYTES_MAX,
             Origin::Request => VALUE_BYTES_MAX - RESERVED_BYTES,
         };

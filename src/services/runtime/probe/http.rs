@@ -106,9 +106,7 @@ impl HttpRequest<'_> {
     fn all_headers<'a>(&'a self, content_length: &'a str) -> Vec<(&'a str, &'a str)> {
         let mut headers = vec![("Connection", "close"), (HEALTH_CHECK_HEADER, "1")];
         if !self.body.is_empty() || !matches!(self.method, "GET" | "HEAD" | "OPTIONS") {
-            // Older boards know only `Via` as a reason to distrust a client. A GET omits it,
-            // because they would also refuse `/health`.
-            headers.extend([("Via", "1.1 solder"), ("Content-Length", content_length)]);
+            headers.push(("Content-Length", content_length));
         }
 
         // The client sends only the first `Host`.

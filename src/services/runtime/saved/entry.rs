@@ -1,15 +1,12 @@
 //! Converts between one instance and its TOML tables.
-//!
-//! Solder writes a table in `instances`. Versions before 0.5 also wrote tables in `services`. If an
-//! instance has both, `instances` takes precedence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::Deserialize;
 use toml::{Table, Value};
 
-use crate::{Definition, DefinitionError, Service};
+use super::migrate::Definitions;
+use crate::{DefinitionError, Service};
 
 /// Why one entry of the file is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -29,13 +26,6 @@ pub(crate) struct SavedEntry(#[debug(skip)] pub(super) Arc<str>);
 
 /// TOML tables by section, and then by instance ID.
 pub(super) type Sections = BTreeMap<String, BTreeMap<String, Table>>;
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Definitions {
-    services: BTreeMap<String, BTreeMap<String, String>>,
-    instances: BTreeMap<String, Definition>,
-}
 
 impl SavedEntry {
     pub(crate) fn new(service: &Service) -> SavedEntry {
@@ -59,21 +49,16 @@ impl SavedEntry {
     }
 
     pub(crate) fn parse(&self, id: &str) -> Result<Service, EntryError> {
-        let mut tables: Definitions = toml::from_str(&self.0)
+        let tables: Definitions = toml::from_str(&self.0)
             .map_err(|error| EntryError::Toml(error.message().to_owned()))?;
-
-        let definition = match (tables.instances.remove(id), tables.services.get(id)) {
-            (Some(definition), _) => definition,
-            (None, Some(pairs)) => Definition::from_released_pairs(id, pairs)?,
-            (None, None) => return Err(EntryError::WrongId),
-        };
+        let definition = tables.take(id)?.ok_or(EntryError::WrongId)?;
 
         let service = Service::requested(definition)?;
         if service.id.id == id { Ok(service) } else { Err(EntryError::WrongId) }
     }
 }
 
-/// Returns the ID in a line such as `[services.web]`, but not in the header of a nested table.
+/// Returns the ID in a line such as `[instances.web]`, but not in the header of a nested table.
 pub(super) fn table_id(line: &[u8]) -> Option<String> {
     if !line.trim_ascii_start().starts_with(b"[") {
         return None;

@@ -22,6 +22,7 @@
 //! file to a backup, and does not replace an unreadable or newer file.
 
 mod entry;
+mod migrate;
 mod reader;
 mod record;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Reads `services.toml` one instance at a time. Parsed TOML takes many times the memory of its
 //! text, and damage to one instance must not affect the others.
 //!
-//! Text outside a record is *plain* TOML, which an older version or an operator has written.
+//! Text outside a record is *plain* TOML, such as an entry that an operator has edited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
@@ -9,9 +9,9 @@ use std::mem;
 
 use toml::Table;
 
-use super::SavedEntries;
 use super::entry::table_id;
 use super::record::RawRecord;
+use super::{SavedEntries, migrate};
 
 #[derive(Default)]
 pub(crate) struct FileContents {
@@ -128,7 +128,7 @@ impl FileReader {
             self.contents.format = Some(format.as_integer()?);
         }
 
-        for section in ["services", "instances"] {
+        for section in [migrate::SECTION, "instances"] {
             let Some(tables) = document.remove(section) else { continue };
             for (id, table) in tables.try_into::<BTreeMap<String, Table>>().ok()? {
                 if self.recorded.remove(&id).is_some() {

@@ -156,7 +156,7 @@ fn a_flipped_bit_loses_at_most_one_entry_and_never_silently() {
 }
 
 #[test]
-fn strings_in_a_released_file_are_not_mistaken_for_tables_or_records() {
+fn strings_in_plain_toml_are_not_mistaken_for_tables_or_records() {
     let record = encode(&entry("other", 1), RecordState::Visible);
     let tags = json!(["'''", "\"\"\"", "#\\", "a\n[services.x]\n\"", "\x7f\n'", record]);
     let mut text = "format = 1\n".to_owned();
