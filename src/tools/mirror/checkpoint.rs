@@ -40,7 +40,7 @@ pub(super) struct Checkpoint {
     /// The source's random identity, if it has reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) identity: Option<String>,
-    /// Identifies the clusters in `sources` after the first. Older versions do not record this.
+    /// Identifies the clusters in `sources` after the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) upstream: Vec<HistoryMark>,
     /// The target has all changes up to this revision of the source. It is 0 until the first

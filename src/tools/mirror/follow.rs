@@ -156,7 +156,7 @@ async fn outcome_when_idle(
     Ok(None)
 }
 
-/// Whether the source still has `revision`. Older versions of etcd lose the deletes of the revision
+/// Whether the source still has `revision`. Some versions of etcd lose the deletes of the revision
 /// at which they compact, so the revision before the start of a watch must still exist.
 async fn is_readable(route: &Route, revision: i64) -> MirrorResult<bool> {
     let Route { source, range, .. } = route;

@@ -53,7 +53,7 @@ pub(super) async fn source_mismatch(
     Ok(None)
 }
 
-/// Returns `None` if the cluster has no identity, or runs etcd or an older version.
+/// Returns `None` if the cluster reports no identity, for example because it runs etcd.
 pub(super) async fn random_identity(side: &Side) -> MirrorResult<Option<String>> {
     let identity = match side.client.call(&ClusterIdentityRequest {}).await {
         Err(error) if !store::is_retryable(&error) => return Ok(None),

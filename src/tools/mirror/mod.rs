@@ -27,6 +27,7 @@ mod compare;
 mod follow;
 mod identity;
 mod leases;
+mod legacy;
 mod order;
 mod preflight;
 mod remote;

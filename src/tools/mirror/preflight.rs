@@ -56,7 +56,7 @@ pub(super) async fn check(
 
     let identity = random_identity(&route.source).await?;
     let start = |mut checkpoint: Checkpoint, is_new| {
-        // A member with an older version does not report the identity that another one has.
+        // A source that reports no identity now must not erase the one that is known.
         checkpoint.identity = identity.or(checkpoint.identity);
         Start { checkpoint: chain.record_in(checkpoint, &source), is_new }
     };

@@ -18,6 +18,7 @@ use solder_process::{go, store};
 
 use super::checkpoint::{self, Checkpoint, HistoryMark};
 use super::identity::{cluster_id, has_history, source_mismatch};
+use super::legacy;
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys};
 
 /// Reads this mirror's checkpoint. Fails if another mirror writes an overlapping prefix.
@@ -131,15 +132,12 @@ async fn comes_from_target(
         return Ok(true);
     }
 
-    // Older versions recorded a mark only for the first of `sources`. If one of the others has the
-    // target's ID, nothing can rule out a cycle.
-    let marks = upstream.marks();
-    let lacks_marks = marks.len() < upstream.sources.len();
-    if lacks_marks && upstream.sources[1..].contains(&id) {
+    // Without its mark, nothing can rule out that a cluster with the target's ID is the target.
+    if legacy::may_lack_mark(upstream, &id) {
         return Ok(true);
     }
 
-    for mark in &marks {
+    for mark in &upstream.marks() {
         if has_history(&route.target, mark, target).await? {
             return Ok(true);
         }
