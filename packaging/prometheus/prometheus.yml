@@ -23,12 +23,8 @@ scrape_configs:
         authorization: *token
         tls_config: *tls
     relabel_configs:
-      # The rules expect the board's name in `instance`. Older versions of Solder send only the
-      # first of these labels.
-      - source_labels: [__meta_solder_board]
-        target_label: instance
+      # The rules expect the board's name in `instance`.
       - source_labels: [__meta_solder_instance]
-        regex: (.+)
         target_label: instance
 
   # If the address above stops responding, Prometheus silently keeps its last list of boards. This

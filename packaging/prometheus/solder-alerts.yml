@@ -105,14 +105,10 @@ groups:
           summary: "{{ $labels.service }} on {{ $labels.board }} is down, and no healthy instance is left"
           description: Run `solder status` for the cause and the fix.
 
-      # Before version 0.4, a board reports disk-full only after it has used up the space that it
-      # had reserved, which can take days in a quiet cluster.
+      # The condition is a warning at first, and an error once the board has used up the space that
+      # it had reserved. Both are one alert.
       - alert: SolderDiskFull
-        expr: |
-          count by (job, subject) (
-            solder:condition{code="disk-full"}
-            or label_replace(solder_disk_free_bytes < 4e6, "subject", "$1", "instance", "(.*)")
-          )
+        expr: count by (job, subject) (solder:condition{code="disk-full"})
         for: 3m
         labels:
           severity: error

@@ -233,8 +233,8 @@ expect_alerts "${expected[@]}"
 expect 1 value "count($send_failures)"
 passed "one alert each for a dead learner, a dead service, a failed sensor and a full disk"
 
-# So far, SolderDiskFull has fired because b2 has less than 4 MB free. The condition becomes an error only after b2
-# has used up the space that it had reserved. Both causes together must still fire only one alert.
+# So far, the condition disk-full is a warning. It becomes an error only after b2 has used up the space that it had
+# reserved. That must not fire a second alert.
 #
 # write_to_full_disk: uses up some of b2's reserved space, and prints 1 if the cluster reports that error.
 write_to_full_disk() {
@@ -243,7 +243,7 @@ write_to_full_disk() {
 }
 expect 1 write_to_full_disk
 expect_alerts "${expected[@]}"
-passed "no second alert when the board itself reports the full disk"
+passed "no second alert when the full disk becomes an error"
 
 rm card/filler
 echo 21 >temperature
