@@ -87,7 +87,7 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
 
     // The requirement is now false. That "trips" the limit, which is normal operation.
     board.set_temperature("40");
-    for code in ["limit-unknown", "limit-broken", "limit-ignored"] {
+    for code in ["limit-unknown", "limit-broken"] {
         wait_until_cleared(&board, code);
     }
 

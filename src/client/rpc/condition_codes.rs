@@ -88,8 +88,6 @@ codes! {
             "check that the broker is running and that this board's `mqtt` setting is correct",
         DEVICE_FAILED = "device-failed":
             "check its wiring or its program, and its entry in the board's config file",
-        LIMIT_IGNORED = "limit-ignored":
-            "upgrade the output's board",
         LIMIT_BROKEN = "limit-broken":
             "restore what the limit needs, or remove only that condition with `solder gpio limit \
              OUTPUT --remove --while CONDITION`",

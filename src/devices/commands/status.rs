@@ -22,7 +22,6 @@ pub(super) fn lines(
         (with_code(conditions::THERMOSTAT_OVERRIDDEN), "kept on"),
         (count(DeviceProblem::Failed), "failed"),
         (count(DeviceProblem::KeptOff), "kept off"),
-        (count(DeviceProblem::LimitIgnored), "with an ignored limit"),
         (count(DeviceProblem::Throttled), "throttled"),
         (count(DeviceProblem::AwaitsValue), "waiting for a value"),
         (count(DeviceProblem::BoardOffline), "on offline boards"),

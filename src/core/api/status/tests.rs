@@ -149,7 +149,7 @@ const DELAY_STOPPING: &str = "starting sending-store alarm-corrupt";
 const HARMLESS: &str = "
     server-down cluster-split alarm-nospace devices-not-running services-not-running
     services-missing services-skipped catalog-too-large mqtt-not-running device-failed
-    limit-ignored limit-broken service-down singleton-down task-failed old-board-online
+    limit-broken service-down singleton-down task-failed old-board-online
     force-new-cluster-set disk-nearly-full quota-nearly-full quota-exceeded storage-repaired
     card-failing disk-slow card-wear storage-unsafe writes-lost backup-failed backup-overdue
     other-data-dir timeouts-too-short wifi-power-saving address-missing discovery-ignored

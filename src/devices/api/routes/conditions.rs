@@ -31,14 +31,7 @@ pub fn device_status(
         condition.subject = name.to_string();
     }
 
-    let broken = found.iter().find(|condition| condition.is(conditions::AUTOMATION_BROKEN));
-    DeviceStatus {
-        board: name.board.clone(),
-        name: name.name.clone(),
-        state,
-        broken: broken.map(|condition| condition.details.clone()),
-        conditions: found,
-    }
+    DeviceStatus { board: name.board.clone(), name: name.name.clone(), state, conditions: found }
 }
 
 fn problem_condition(

@@ -6,8 +6,8 @@ use solder_api::codec::text::shell_word;
 use solder_api::status::{BoardStatus, is_board_offline};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
-    Code, DEVICE_FAILED, DEVICE_THROTTLED, LIMIT_BROKEN, LIMIT_IGNORED, LIMIT_UNKNOWN,
-    OUTPUT_BLOCKED, OUTPUT_OVERRIDDEN,
+    Code, DEVICE_FAILED, DEVICE_THROTTLED, LIMIT_BROKEN, LIMIT_UNKNOWN, OUTPUT_BLOCKED,
+    OUTPUT_OVERRIDDEN,
 };
 use solder_device_logic::{DeviceState, Health, NumberRange};
 
@@ -21,8 +21,6 @@ pub struct DeviceStatus {
     pub state: Option<DeviceState>,
     /// Why an output does not follow its rules or its limit, and the alert of an alert switch.
     pub conditions: Vec<Condition>,
-    /// The details of the condition `automation-broken`, for clients of version 0.2.
-    pub broken: Option<String>,
 }
 
 /// What can be wrong with a device, from worst to mildest.
@@ -32,7 +30,6 @@ pub enum DeviceProblem {
     /// The device's state is out of date, although its board does not count as offline.
     OutOfDate,
     Failed,
-    LimitIgnored,
     KeptOff,
     Throttled,
     /// The device is unknown, but its `max-age` has not passed yet.
@@ -40,9 +37,8 @@ pub enum DeviceProblem {
 }
 
 /// The conditions that indicate each problem, from worst to mildest.
-const PROBLEM_CODES: [(DeviceProblem, &[Code]); 4] = [
+const PROBLEM_CODES: [(DeviceProblem, &[Code]); 3] = [
     (DeviceProblem::Failed, &[DEVICE_FAILED]),
-    (DeviceProblem::LimitIgnored, &[LIMIT_IGNORED]),
     (DeviceProblem::KeptOff, &[OUTPUT_BLOCKED, LIMIT_UNKNOWN, LIMIT_BROKEN]),
     (DeviceProblem::Throttled, &[DEVICE_THROTTLED]),
 ];
@@ -107,13 +103,13 @@ impl DeviceStatus {
 
     /// Returns the condition of the hardware, and the conditions of the rules and the limit.
     pub(super) fn all_conditions(&self, boards: &[BoardStatus], has_alarm: bool) -> Vec<Condition> {
-        let mut found = self.conditions.clone();
-
+        // The board's own condition covers its devices.
         if self.contact_problem(boards).is_some() {
-            // The board's own condition covers its devices. An ignored limit still matters, because
-            // an unreachable board may be running the output.
-            found.retain(|condition| condition.is(LIMIT_IGNORED));
-        } else if let Some(state) = &self.state
+            return Vec::new();
+        }
+
+        let mut found = self.conditions.clone();
+        if let Some(state) = &self.state
             && let Some(condition) = hardware_condition(&self.subject(), state, has_alarm)
         {
             found.insert(0, condition.about(self.subject()));

@@ -34,8 +34,7 @@ pub use self::device::{DeviceProblem, DeviceStatus};
 pub(super) use self::readings::with_readings;
 
 /// The states in the metrics, from worst to best.
-const DEVICE_STATES: &[&str] =
-    &["offline", "failed", "limit-ignored", "kept-off", "throttled", "waiting", "good"];
+const DEVICE_STATES: &[&str] = &["offline", "failed", "kept-off", "throttled", "waiting", "good"];
 
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -109,7 +108,6 @@ impl StatusPart for DevicesStatus {
             let state = match problems.first() {
                 Some(DeviceProblem::BoardOffline | DeviceProblem::OutOfDate) => "offline",
                 Some(DeviceProblem::Failed) => "failed",
-                Some(DeviceProblem::LimitIgnored) => "limit-ignored",
                 Some(DeviceProblem::KeptOff) => "kept-off",
                 Some(DeviceProblem::Throttled) => "throttled",
                 Some(DeviceProblem::AwaitsValue) => "waiting",
@@ -119,7 +117,7 @@ impl StatusPart for DevicesStatus {
         }
 
         metrics! { page,
-            gauges "solder_cluster_device_state" = tally.series(), "1 for each device. The state is 'good', 'waiting' (for a value), 'throttled', 'kept-off', 'limit-ignored', 'failed' or 'offline'.";
+            gauges "solder_cluster_device_state" = tally.series(), "1 for each device. The state is 'good', 'waiting' (for a value), 'throttled', 'kept-off', 'failed' or 'offline'.";
             gauges "solder_cluster_devices" = tally.counts(), "The number of devices in each state.";
         }
     }

@@ -4,8 +4,7 @@
 //! open. Such a level is *in doubt*, and so is the level of a switch that follows it.
 //!
 //! The controller keeps a raised alarm on, but not after an edit of its `for`, nor while `min-off`
-//! or a safety setting holds it. The controller of version 0.4.0 never does, and does not pass
-//! `provisional` along a chain. So each check here is needed while a switch can be on such a board.
+//! or a safety setting holds it.
 //!
 //! A command that keeps a switch off silences its followers, but says nothing about its own cause.
 

@@ -3,10 +3,8 @@
 use serde_json::{Value, from_value, json};
 use solder_api::status::{BoardState, ClusterStatus, ReceivedStatus};
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::{LIMIT_IGNORED, LIMIT_UNKNOWN, OUTPUT_BLOCKED};
-use solder_devices::api::DeviceProblem::{
-    BoardOffline, Failed, KeptOff, LimitIgnored, OutOfDate, Throttled,
-};
+use solder_client::rpc::conditions::{LIMIT_UNKNOWN, OUTPUT_BLOCKED};
+use solder_devices::api::DeviceProblem::{BoardOffline, Failed, KeptOff, OutOfDate, Throttled};
 use solder_devices::api::{DeviceProblem, DevicesStatus};
 
 use super::status_from;
@@ -28,7 +26,7 @@ fn encode(status: &ClusterStatus) -> Value {
 fn lists_each_problem_of_a_device_once_and_the_worst_first() {
     let blocked =
         [LIMIT_UNKNOWN, OUTPUT_BLOCKED].map(|code| code.with("", "").about("a/pump".into()));
-    let ignored = LIMIT_IGNORED.with("", "").about("b/heater".into());
+    let unknown = LIMIT_UNKNOWN.with("", "").about("b/heater".into());
 
     let json = json!({
         "boards": [{ "name": "a", "state": "good" }, { "name": "b", "state": "away" }],
@@ -39,14 +37,14 @@ fn lists_each_problem_of_a_device_once_and_the_worst_first() {
             { "board": "a", "name": "fan", "device": { "health": "away", "throttled": true } },
             { "board": "a", "name": "pump", "device": { "health": "failed" },
               "conditions": blocked },
-            { "board": "b", "name": "heater", "device": {}, "conditions": [ignored] },
+            { "board": "b", "name": "heater", "device": {}, "conditions": [unknown] },
         ],
     });
     let mut status = status_from(&json);
     status.summarize();
 
     let expected: [&[DeviceProblem]; 5] =
-        [&[], &[Throttled], &[OutOfDate], &[Failed, KeptOff], &[BoardOffline, LimitIgnored]];
+        [&[], &[Throttled], &[OutOfDate], &[Failed, KeptOff], &[BoardOffline]];
     assert_eq!(problems(&status, json), expected);
 }
 
@@ -72,8 +70,8 @@ const RELEASED_STATUS: &str = r#"{
         "diskFreeBytes": 1, "diskSizeBytes": 2, "dbUsedBytes": 3, "dbQuotaBytes": 4
     }],
     "devices": [
-        { "board": "hall", "name": "fan", "device": null, "broken": "removed", "conditions": [] },
-        { "board": "hall", "name": "lamp", "broken": null, "conditions": [],
+        { "board": "hall", "name": "fan", "device": null, "conditions": [] },
+        { "board": "hall", "name": "lamp", "conditions": [],
           "device": { "kind": "output", "line": "GPIO5", "state": "on", "health": "healthy" } }
     ],
     "services": [{ "service": "web", "board": "hall", "id": "web-2", "instance": {
