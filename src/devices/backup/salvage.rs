@@ -45,7 +45,7 @@ pub(super) fn saved_keys(data_dir: &Path, store: &Store) -> CliResult<Vec<(Bytes
 
 fn physical_outputs(board: &str, store: &Store) -> CliResult<BTreeSet<String>> {
     let list = read_key(store, &BoardList::key(board))?.and_then(|list| BoardList::parse(&list));
-    let mut devices = list.and_then(|list| list.devices).unwrap_or_default();
+    let mut devices = list.unwrap_or_default().devices;
     devices.retain(|_, device| device.is_output() && !device.is_virtual);
     Ok(devices.into_keys().collect())
 }

@@ -1,6 +1,7 @@
 //! The result of a command, and the reasons why a command fails.
 //!
-//! A report carries a reason as its message, so that every version can display it:
+//! A report carries a reason as its message, so that a reader can display a reason that it does not
+//! know:
 //!
 //! ```text
 //!   "done"    "late"    {"failed":"a pulse is already running"}    {"unknown":"..."}
@@ -79,7 +80,7 @@ pub enum Failure {
          or a restart without systemd may undo it"
     )]
     NotSaved { state: String },
-    /// A board that does not respond to commands has reported an unexpected state.
+    /// The report after a command without a claim shows an unexpected state.
     #[error("it is {state}, because something else has switched it")]
     UnexpectedState { state: String },
     /// The message from another board's report.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::report::is_zero;
 use super::rule::RULES_MAX;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
@@ -23,9 +22,6 @@ pub struct Overview {
     /// One message for each dangling reference, such as a wire to a removed device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// The server's `BoardList::PROTOCOL`. An older `solder` command checks it.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub protocol: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<Orphan>,
     /// All commands that wait for their board, by `board/name`. The name need not be in `devices`.
@@ -50,7 +46,7 @@ pub struct BoardOverview {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     pub lines: Vec<ListedLine>,
-    /// The board's `BoardList::PROTOCOL`. An older `solder` command checks it.
+    /// See [`BoardList::protocol`].
     pub protocol: u64,
     /// The board has the setting `location`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -66,8 +62,8 @@ impl DeviceRegistry {
 
         let mut boards = BTreeMap::new();
         for (name, list) in self.boards() {
-            let BoardList { host, lines, located, sensors, .. } = list.cloned().unwrap_or_default();
-            let protocol = self.protocol(name);
+            let BoardList { host, lines, located, sensors, protocol, .. } =
+                list.cloned().unwrap_or_default();
             let board = BoardOverview { host, lines, protocol, located, sensors };
             boards.insert(name.to_owned(), board);
         }
@@ -76,7 +72,6 @@ impl DeviceRegistry {
             devices,
             boards,
             notes: Vec::new(),
-            protocol: BoardList::PROTOCOL,
             orphans: self.orphans(),
             waiting: self
                 .waiting_commands()
@@ -87,8 +82,8 @@ impl DeviceRegistry {
 }
 
 impl Overview {
-    /// Checks that the devices of an automation exist and fit it, and that their boards can run it.
-    /// A stored automation can be paused even if it is broken.
+    /// Checks that the devices of an automation exist and fit it. A stored automation can be paused
+    /// even if it is broken.
     pub(super) fn check_automation(
         &self,
         output: &DeviceName,

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use solder_base::types::{CallTimeouts, Revision};
 
-use super::{Failure, Level, Outcome, Report, UNKNOWN};
+use super::{Failure, Outcome, Report, UNKNOWN};
 
 /// How long a board may take to execute a claimed command, including programs and interlock pauses.
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,12 +38,10 @@ pub struct RemoteCommand {
 /// How a report shows that a command has succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confirmation {
-    /// The board claims the command, and the report has its outcome. Every board that knows `keep`
-    /// and `auto` does this.
+    /// The board claims the command, and the report has its outcome.
     Outcome,
-    /// The report has caught up with the command's revision, and shows this level.
-    Level(Level),
-    /// The report has caught up with the command's revision, and shows any known state.
+    /// The report has caught up with the command's revision, and shows any known state. This is for
+    /// presses and for turning a line into an input, which are not claimed.
     KnownState,
 }
 
@@ -107,11 +105,9 @@ impl RemoteCommand {
     /// Returns the outcome of the command, if this report has it.
     pub fn outcome_in(&self, report: &Report) -> Option<Outcome> {
         let revision = self.revision.0.unsigned_abs();
-        let is_expected = match self.confirmation {
-            Confirmation::Outcome => return report.outcomes.get(&revision).cloned(),
-            Confirmation::Level(level) => report.state == level.to_string(),
-            Confirmation::KnownState => report.state != UNKNOWN,
-        };
+        if self.confirmation == Confirmation::Outcome {
+            return report.outcomes.get(&revision).cloned();
+        }
 
         if report.set < revision {
             return None;
@@ -123,7 +119,7 @@ impl RemoteCommand {
             return None;
         }
 
-        if is_expected {
+        if report.state != UNKNOWN {
             Some(Outcome::Done)
         } else {
             Some(Outcome::Failed(Failure::UnexpectedState { state: report.state.clone() }))

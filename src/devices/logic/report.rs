@@ -1,6 +1,6 @@
 //! The JSON values that a board publishes about its devices.
 //!
-//! Missing fields default to empty or zero. The store can still have the values of any release.
+//! Missing fields default to empty or zero. All stored values are decoded by `legacy`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
 use super::{
-    AutomationStatuses, Control, DEVICES, DeviceState, Number, NumberRange, Outcome, Trust,
+    AutomationStatuses, Control, DEVICES, DeviceState, Number, NumberRange, Outcome, Trust, legacy,
 };
 
 /// The state of a device whose board does not know its real state.
@@ -136,12 +136,7 @@ impl Report {
 
     /// Returns `None` if another program has written the key, or if it was deleted.
     pub fn parse(value: &[u8]) -> Option<Report> {
-        let mut report: Report = serde_json::from_slice(value).ok()?;
-        if report.is_v0_3_fallback() {
-            report.trust = Trust::Unknown;
-        }
-        report.mark_v0_4_keep();
-        Some(report)
+        legacy::decode_report(value)
     }
 }
 
@@ -162,10 +157,13 @@ pub struct BoardList {
     /// since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
-    /// `None` in a list of version 0.1, which does not list its devices.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub devices: Option<BTreeMap<String, ListedDevice>>,
-    /// [`BoardList::PROTOCOL`] of the board's version.
+    pub devices: BTreeMap<String, ListedDevice>,
+    /// `devices` was inferred from `lines`. It lacks the devices without a line, and a long name
+    /// may be missing or truncated. So it is no reason to delete anything. A board never publishes
+    /// this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_inferred: bool,
+    /// The [`BoardList::PROTOCOL`] with which the board wrote its keys.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
     /// The board has the setting `location`.
@@ -177,29 +175,18 @@ pub struct BoardList {
 }
 
 impl BoardList {
-    /// The feature level of this version. Older boards and commands use it to decide what a board may
-    /// be given. Each level includes the earlier ones:
-    ///
-    /// 1. The board claims and responds to commands, and supports timed commands, pulses and
-    ///    `if-unknown`.
-    /// 2. It supports thresholds, schedules, gestures and pausing.
-    /// 3. It lists safe levels, and reports its outputs while the store is full.
-    /// 4. It supports limits, `combine`, `keep`, `auto`, all conditions, set wires and wires from
-    ///    outputs.
-    /// 5. It resolves `toggle` in the key `set`.
-    /// 6. It supports named rules, `for`, `within` and comparisons of two devices.
+    /// The format of a board's keys. Raise it if their reader must know that they mean something
+    /// new.
     pub const PROTOCOL: u64 = 6;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
-        serde_json::from_slice(value).ok()
+        legacy::decode_list(value)
     }
 
     /// Like `parse`, but omits all devices except this one.
     pub fn parse_only(value: &[u8], device: &str) -> Option<BoardList> {
         let mut list = BoardList::parse(value)?;
-        if let Some(devices) = &mut list.devices {
-            *devices = devices.remove_entry(device).into_iter().collect();
-        }
+        list.devices.retain(|name, _| name == device);
         Some(list)
     }
 
@@ -284,7 +271,7 @@ pub struct ListedDevice {
     /// It is a virtual number. Its `kind` is `sensor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number: Option<NumberRange>,
-    /// The setting `initial` of a set point. Version 0.4.0 does not list it.
+    /// The setting `initial` of a set point.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initial: Option<Number>,
     /// It is a virtual switch that raises an alert while it is on.
@@ -319,7 +306,6 @@ impl ListedDevice {
         self.direction == OUTPUT
     }
 
-    /// Returns whether the device is marked as a sensor. Version 0.1 does not mark sensors.
     pub fn is_sensor(&self) -> bool {
         self.kind == SENSOR
     }
@@ -344,12 +330,9 @@ impl ListedDevice {
     }
 
     pub(super) fn device_kind(&self) -> DeviceKind {
-        // Only sensors have a file or a program in place of a line, which identifies them in
-        // version 0.1.
-        let has_path = self.line.starts_with('/');
         if self.is_output() {
             DeviceKind::Output
-        } else if self.is_sensor() || has_path {
+        } else if self.is_sensor() {
             DeviceKind::Sensor
         } else {
             DeviceKind::Input

@@ -55,7 +55,7 @@ async fn try_delete(cluster: &Cluster, deleted: &DeletedOutputs) -> Result<(), E
     let list_key = BoardList::key(&board);
     let (rows, _) = cluster.read_local(KeyRange::single(list_key.clone())).await?;
     let Some(row) = rows.first() else { return Ok(()) };
-    let devices = BoardList::parse(&row.value).and_then(|list| list.devices).unwrap_or_default();
+    let devices = BoardList::parse(&row.value).unwrap_or_default().devices;
 
     let mut keys = vec![list_key];
     for name in devices.into_keys() {

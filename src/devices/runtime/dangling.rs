@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use solder_device_logic::{BoardList, DEVICES, DeviceName, DeviceRegistry, KeyPart};
 
-/// The device names of each board that has a list. `None`: the list does not name its devices.
+/// The device names of each board that has a list. `None`: the list may lack some devices.
 pub type DevicesByBoard = BTreeMap<String, Option<BTreeSet<String>>>;
 
 /// What a dangling reference names.
@@ -22,7 +22,7 @@ enum Missing {
 
 /// The names of the devices in a list, for `DevicesByBoard`.
 pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
-    list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
+    (!list.is_inferred).then(|| list.devices.keys().cloned().collect())
 }
 
 /// Returns a message with a suggested fix for each wire that has a missing end. Each wire is given

@@ -189,7 +189,7 @@ async fn listed_outputs(cluster: &Cluster) -> Option<BTreeSet<String>> {
     }
 
     // A free line has the name of its line.
-    let mut devices = list.devices?;
+    let mut devices = list.devices;
     devices.retain(|name, device| device.is_output() && device.line != *name);
     Some(devices.into_keys().collect())
 }

@@ -174,19 +174,3 @@ fn copy_renamed_limits(guards: &mut Guards, board: &str, rows: &[KeyRow]) {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reads_a_guard_with_the_rule_lists_of_version_0_4() {
-        let text = r#"{"heater": {
-            "line": "GPIO17", "limit": "while hall/window off", "limit_revision": 12,
-            "newer_rules": ["its rule day"], "v0_4_rules": ["its rule day"]
-        }}"#;
-
-        let guards = guards_of(&serde_json::from_str(text).unwrap());
-        assert_eq!(guards["heater"].limit.as_deref(), Some("while hall/window off"));
-    }
-}

@@ -54,7 +54,7 @@ impl Group {
             Group::AutomationsOf(_) => 64 << 10,
             // About 1700 keys of removed devices, or of boards that have yet to join.
             Group::UnknownClientKeys | Group::UnknownLimits => 512 << 10,
-            // Version 0.1 does not list its devices, so all of its reports count here.
+            // The lists, reports and saved states of removed boards.
             Group::UnknownBoardKeys => 4 << 20,
         }
     }
@@ -153,7 +153,7 @@ impl KeyFilter {
         KeyFault::check_size(value, JSON_BYTES_MAX)?;
         let list = BoardList::parse(value).ok_or(KeyFault::InvalidValue)?;
 
-        let mut names: BTreeSet<String> = list.devices.unwrap_or_default().into_keys().collect();
+        let mut names: BTreeSet<String> = list.devices.into_keys().collect();
         if board == self.own_board {
             names.extend(list.lines.into_iter().map(|line| line.name));
         }

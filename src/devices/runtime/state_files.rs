@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_the_file_of_an_older_version() {
+    fn missing_fields_have_their_defaults() {
         let text = "format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n";
 
         let dir = tempfile::TempDir::new().expect("a temporary directory");

@@ -182,7 +182,7 @@ fn has_orphaned_reports(cluster: &Cluster, board: &str, list: &BoardList) -> boo
 }
 
 /// Returns whether `member` wrote the list of `board`. An incarnation is the random ID of a data
-/// directory. Older versions identify themselves less precisely.
+/// directory. Both IDs in the list are optional.
 fn is_author(member: &StartedMember, board: &str, list: &BoardList) -> bool {
     if !list.incarnation.is_empty() {
         list.incarnation == format!("{:x}", member.incarnation)

@@ -1,4 +1,4 @@
-//! Device settings that hardly mean what their author intended, but that Solder has accepted before.
+//! Device settings that hardly mean what their author intended, but that are valid.
 //!
 //! A config file with such a setting must still start the server. `solder status` reports the
 //! setting, and `solder gpio add` and `edit` refuse to write it.

@@ -41,7 +41,7 @@ pub(super) async fn read_list(api: &Api, board: &str) -> Result<BoardList, Error
 
 /// A free line takes the commands of a device without any settings.
 fn find_device(list: &BoardList, name: &str) -> Option<ListedDevice> {
-    let device = list.devices.as_ref().and_then(|devices| devices.get(name)).cloned();
+    let device = list.devices.get(name).cloned();
     device.or_else(|| list.lines.iter().any(|line| line.name == name).then(ListedDevice::default))
 }
 

@@ -15,7 +15,7 @@ use super::lookup::{DeviceLookup, read_list};
 pub(super) async fn reject_states(api: &Api, devices: &[DeviceName]) -> ApiResult {
     for device in devices {
         let list = read_list(api, &device.board).await?;
-        if list.devices.is_some_and(|listed| listed.contains_key(&device.name)) {
+        if list.devices.contains_key(&device.name) {
             return Err(bad_request(format!(
                 "devices/{device} is the state that its board reports. To change an output or a \
                  set point, write to devices/{device}/set, or run `solder gpio set`"

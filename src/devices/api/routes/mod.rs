@@ -263,8 +263,8 @@ fn hide_unreadable(api: &Api, readable: &ReadScope, overview: &mut Overview) {
             return true;
         }
 
-        // A client with only some of a board's devices needs to know which automations the board
-        // can run.
+        // A client with only some of a board's devices needs to know whether their rules can follow
+        // the sun.
         *board = BoardOverview {
             protocol: board.protocol,
             located: board.located,

@@ -18,7 +18,7 @@ pub struct Config {
     pub board: String,
     /// Grows with each start of the board.
     pub start_number: u64,
-    /// No older version has used this data directory, so state without a stamp is inherited.
+    /// All state from this data directory has a stamp, so state without one is inherited.
     pub has_always_stamped: bool,
     /// How often the store in this data directory has been rewound. See `rewind`.
     pub rewinds: u64,

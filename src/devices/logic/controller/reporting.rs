@@ -14,7 +14,7 @@ use super::interface::BoardView;
 use super::output::Waiter;
 use super::publishing::board_list;
 use super::storage::unsaved_reply;
-use crate::{BoardList, DeviceRegistry, EffectError, KeyPart, KeyRow, Report};
+use crate::{DeviceRegistry, EffectError, KeyPart, KeyRow, Report};
 
 impl Controller {
     /// The second half of a poll, once all levels are decided.
@@ -209,8 +209,7 @@ impl Controller {
         let own_ends = ends.filter(|end| end.board == *board).map(|end| end.name.as_str());
 
         let mut registry = DeviceRegistry::new(Some(board));
-        let list = BoardList { devices: Some(BTreeMap::new()), ..self.config.list.clone() };
-        registry.apply_list(board, Some(list));
+        registry.apply_list(board, Some(self.config.list.clone()));
 
         let mut reports = BTreeMap::new();
         for name in own_ends.chain([name]) {

@@ -15,7 +15,7 @@
 //! Virtual switches and set points keep the state that the board knew, because an older state could
 //! make a rule switch on.
 //!
-//! The store may also have an older form of a rule. An output that was off is then *held* (see
+//! The store may also have an outdated copy of a rule. An output that was off is then *held* (see
 //! `output::kept_off`). A board that is one of several voters cannot tell a loss of writes from an
 //! ordinary lag, and need not: it holds the output until it has read the cluster's rules.
 //!
@@ -103,8 +103,8 @@ impl Controller {
             return !self.stamp.is_own(&saved.incarnation);
         }
 
-        // A renamed output has only its command, and so has an output of an older version. So has
-        // a store that has gone back to before the output's first report.
+        // An output may have only its command: after a rename, for example, or in a store that has
+        // gone back to before the output's first report.
         let list = self.keys.board_list().unwrap_or_default();
         let has_lost_state =
             self.config.rewinds > 0 && keys.revision(KeyPart::Set).0 <= self.config.known.revision;

@@ -5,7 +5,7 @@
 //!   door is open and temp < 20°C        hall/door on while hall/temp below 20
 //! ```
 //!
-//! Only the form on the right is ever stored, so every version of Solder can read it.
+//! Only the form on the right is ever stored.
 //!
 //! A device's name may contain any word, such as "is" or "and". So a reading in which all devices
 //! exist wins, and the literal reading comes first.

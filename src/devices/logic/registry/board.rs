@@ -6,14 +6,14 @@
 //! - A listed device with a report is healthy, or failed with a reason.
 //! - A listed device without a report is offline, with its last seen state.
 //! - A device that is not listed, or whose board is not a member, was removed.
-//! - Version 0.1 does not list its devices. If all reports of such a board are missing, the devices
+//! - A board may have no complete list. If all reports of such a board are missing, the devices
 //!   that were seen before are offline. If only some are missing, those devices were removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::device::DeviceEntry;
 use crate::number::SavedValue;
-use crate::{BoardList, DeviceName, DeviceState, ListedDevice, ListedLine, UNKNOWN};
+use crate::{BoardList, DeviceName, DeviceState, ListedDevice, UNKNOWN};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct BoardEntry {
@@ -24,33 +24,19 @@ pub(super) struct BoardEntry {
 }
 
 impl BoardEntry {
-    /// Returns the devices in the board's list. Version 0.1 does not list its devices.
-    pub(super) fn listed(&self) -> Option<&BTreeMap<String, ListedDevice>> {
-        self.list.as_ref()?.devices.as_ref()
+    pub(super) fn listed(&self, name: &str) -> Option<&ListedDevice> {
+        self.list.as_ref()?.devices.get(name)
     }
 
-    /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user
-    /// of a line.
-    fn v0_1_device(&self, name: &str) -> Option<ListedDevice> {
-        let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
-        Some(ListedDevice {
-            line: line.name.clone(),
-            direction: line.direction.clone(),
-            ..ListedDevice::default()
-        })
+    fn has_complete_list(&self) -> bool {
+        self.list.as_ref().is_some_and(|list| !list.is_inferred)
     }
 
     /// Returns all devices that may exist on this board. `board` is the board's name.
     pub(super) fn device_names(&self, board: &str) -> Vec<DeviceName> {
         let mut names: BTreeSet<&str> = self.devices.keys().map(String::as_str).collect();
-        if let Some(listed) = self.listed() {
-            names.extend(listed.keys().map(String::as_str));
-        }
-
         if let Some(list) = &self.list {
-            // A name of the maximum length may have been truncated.
-            let v0_1_names = list.v0_1_devices().map(|(name, _)| name);
-            names.extend(v0_1_names.filter(|name| name.len() < ListedLine::DEVICE_BYTES_MAX));
+            names.extend(list.devices.keys().map(String::as_str));
         }
 
         names.into_iter().map(|name| DeviceName::new(board, name)).collect()
@@ -63,10 +49,11 @@ impl BoardEntry {
 
     /// Tells whether a device of another board exists, even if that board is offline.
     pub(super) fn has_device(&self, name: &str, device: &DeviceEntry) -> bool {
-        if let Some(listed) = self.listed() {
-            return listed.contains_key(name);
+        let is_listed = self.listed(name).is_some();
+        if self.has_complete_list() {
+            return is_listed;
         }
-        if self.v0_1_device(name).is_some() || device.current_report().is_some() {
+        if is_listed || device.current_report().is_some() {
             return true;
         }
 
@@ -83,9 +70,10 @@ impl BoardEntry {
     /// Drops the entry of a device that has no keys left, unless the device may only be offline.
     pub(super) fn prune_device(&mut self, name: &str) {
         let Some(device) = self.devices.get(name) else { return };
-        let may_exist = match self.listed() {
-            Some(listed) => listed.contains_key(name),
-            None => self.list.is_some() || !self.had_list,
+        let may_exist = if self.has_complete_list() {
+            self.listed(name).is_some()
+        } else {
+            self.list.is_some() || !self.had_list
         };
 
         let shows_last_state = may_exist && device.last_seen_report().is_some();
@@ -112,7 +100,7 @@ impl BoardEntry {
         }
 
         // Rules go on using the stored value of a set point.
-        let listed = self.listed().and_then(|listed| listed.get(name));
+        let listed = self.listed(name);
         if let Some(listed) = listed.filter(|it| it.number.is_some_and(|it| it.is_set_point())) {
             let value = SavedValue::restore(device.saved_value.as_ref(), listed);
             let state = value.map_or(UNKNOWN.to_owned(), |value| value.to_string());
@@ -122,9 +110,6 @@ impl BoardEntry {
         if let Some(report) = device.last_seen_report() {
             return DeviceState::from_report(report);
         }
-        match listed {
-            Some(listed) => DeviceState::from_listed(listed),
-            None => DeviceState::from_listed(&self.v0_1_device(name).unwrap_or_default()),
-        }
+        DeviceState::from_listed(listed.unwrap_or(&ListedDevice::default()))
     }
 }

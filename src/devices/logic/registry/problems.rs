@@ -280,12 +280,9 @@ impl DeviceRegistry {
         }
         let Some(board) = self.member_board(&device.board) else { return true };
 
-        match board.listed() {
-            // A device of this server's board has no state until its first report.
-            Some(listed) => !listed.contains_key(&device.name),
-            // While a board of version 0.1 is offline, its list does not show all of its devices.
-            None => board.list.is_none() || board.has_reports(),
-        }
+        // A device of this server's board has no state until its first report.
+        let list = board.list.as_ref();
+        list.is_none_or(|list| !list.is_inferred && !list.devices.contains_key(&device.name))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the registry: which boards exist, what they support, and the state of each device.
+//! Reads the registry: which boards exist, and the state of each device.
 
 use solder_base::types::AlarmKind;
 
@@ -37,20 +37,6 @@ impl DeviceRegistry {
         })
     }
 
-    /// Tells whether the board writes `reason` for each command that it has seen, and restores its
-    /// level after a command has ended. Version 0.1 does neither.
-    pub(super) fn acknowledges(&self, board: &str) -> bool {
-        self.is_local(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
-    }
-
-    pub(crate) fn protocol(&self, board: &str) -> u64 {
-        // After an upgrade, this board's list is out of date until there is a quorum.
-        if self.is_local(board) {
-            return BoardList::PROTOCOL;
-        }
-        self.list(board).map_or(0, |list| list.protocol)
-    }
-
     /// Tells whether this is the server's own board, whose devices are always known.
     pub fn is_local(&self, board: &str) -> bool {
         self.local_board.as_deref() == Some(board)
@@ -70,7 +56,6 @@ impl DeviceRegistry {
     fn is_offline_member(&self, board: &str) -> bool {
         match self.list(board) {
             Some(list) if !list.member.is_empty() => self.offline.contains(&list.member),
-            // Version 0.1 does not write its member ID.
             _ => {
                 self.offline.iter().any(|id| self.members.get(id).is_some_and(|name| name == board))
             }
@@ -184,7 +169,7 @@ impl DeviceRegistry {
 
     /// Returns the safe level of an output. It is "off" unless the board lists another level.
     pub fn safe_level(&self, name: &DeviceName) -> Level {
-        let listed = self.boards.get(&name.board).and_then(|board| board.listed()?.get(&name.name));
+        let listed = self.boards.get(&name.board).and_then(|board| board.listed(&name.name));
         listed.and_then(|listed| Level::parse(&listed.safe)).unwrap_or(Level::OFF)
     }
 
@@ -197,8 +182,8 @@ impl DeviceRegistry {
 
         match &board.list {
             Some(list) if !list.member.is_empty() => self.members.contains_key(&list.member),
-            // Version 0.1 does not write its member ID. A member that has just started may not have
-            // published its name yet, so it could be this board.
+            // A member that has just started may not have published its name yet, so it could be
+            // this board.
             _ => self.members.values().any(|member| member == name || member.is_empty()),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::Changes;
-use crate::{DeviceKind, ListedDevice, ListedLine};
+use crate::{DeviceKind, ListedDevice};
 
 fn lamp() -> DeviceName {
     DeviceName::new("kitchen", "lamp")
@@ -20,7 +20,7 @@ fn list(devices: &[&str]) -> Option<BoardList> {
         ..ListedDevice::default()
     };
     let devices = devices.iter().map(|name| ((*name).to_owned(), listed.clone())).collect();
-    Some(BoardList { devices: Some(devices), ..BoardList::default() })
+    Some(BoardList { devices, ..BoardList::default() })
 }
 
 /// Formats the health, the state and the pending command.
@@ -54,10 +54,10 @@ fn distinguishes_offline_boards_from_removed_devices() {
 /// When a board's lease expires, all of its reports disappear together. When a device is
 /// removed, only its report does.
 #[test]
-fn infers_the_devices_of_v0_1_boards_from_their_reports() {
+fn reports_show_the_devices_that_an_inferred_list_lacks() {
     let fan = DeviceName::new("kitchen", "fan");
     let mut registry = DeviceRegistry::new(None);
-    registry.apply_list("kitchen", Some(BoardList::default()));
+    registry.apply_list("kitchen", Some(BoardList { is_inferred: true, ..BoardList::default() }));
     for name in [&lamp(), &fan] {
         registry.apply_key(name, Revision(5), KeyPart::Info, Some(&report("on", 0)));
     }
@@ -79,15 +79,12 @@ fn infers_the_devices_of_v0_1_boards_from_their_reports() {
 }
 
 #[test]
-fn infers_the_devices_of_offline_v0_1_boards_from_their_lines() {
+fn shows_the_inferred_devices_of_an_offline_board() {
     let mut registry = DeviceRegistry::new(None);
-    let line = |user: &str| ListedLine {
-        name: "GPIO17".into(),
-        direction: "output".into(),
-        consumer: user.into(),
-        ..Default::default()
+    let list = |user: &str| {
+        let line = format!(r#"{{"name":"GPIO17","direction":"output","user":"{user}"}}"#);
+        BoardList::parse(format!(r#"{{"lines":[{line}]}}"#).as_bytes())
     };
-    let list = |user: &str| Some(BoardList { lines: vec![line(user)], ..BoardList::default() });
 
     registry.apply_list("kitchen", list("solder lamp"));
     assert_eq!(summary(&registry, &lamp()), "Offline unknown");

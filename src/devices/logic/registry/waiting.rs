@@ -6,7 +6,7 @@
 use solder_base::types::Revision;
 
 use super::DeviceRegistry;
-use crate::{DeviceName, PendingLevel};
+use crate::{BoardList, DeviceName, PendingLevel};
 
 impl DeviceRegistry {
     pub fn waiting_commands(&self) -> impl Iterator<Item = (DeviceName, PendingLevel)> {
@@ -34,7 +34,7 @@ impl DeviceRegistry {
                 format!("{board} has no such device")
             }
             // Without reports or acknowledgements, nothing shows that the command still waits.
-            None if self.runs_v0_1(board) => return None,
+            None if !self.has_acknowledgements(board) => return None,
             _ => format!("{board} has not responded yet"),
         };
 
@@ -51,8 +51,8 @@ impl DeviceRegistry {
         set.map_or(Revision(0), |(revision, _)| revision)
     }
 
-    /// Tells whether the board is known to run version 0.1, which never acknowledges a command.
-    pub fn runs_v0_1(&self, board: &str) -> bool {
-        self.list(board).is_some() && !self.acknowledges(board)
+    /// Tells whether the board's keys `reason` show which commands it has executed.
+    pub fn has_acknowledgements(&self, board: &str) -> bool {
+        self.is_local(board) || self.list(board).is_none_or(BoardList::has_acknowledgements)
     }
 }

@@ -6,8 +6,8 @@ use solder_base::types::{KeyRev, LeaseId};
 use super::device;
 use crate::rule::RULES_MAX;
 use crate::{
-    Automation, Blocked, BoardList, BrokenAutomation, ControlProblem, DeviceRegistry, KeyPart,
-    KeyRow, Limit, Overview, WiringError,
+    Automation, Blocked, BrokenAutomation, ControlProblem, DeviceRegistry, KeyPart, KeyRow,
+    Overview, WiringError,
 };
 
 /// Two offline boards, `new` and `old`. Each has the outputs `a`, `b` and `c`, the input `door` and
@@ -19,8 +19,8 @@ fn cluster(keys: &[(&str, &str)]) -> DeviceRegistry {
     let devices = json!({"a": output, "b": output, "c": output, "door": input, "temp": sensor});
 
     let mut registry = DeviceRegistry::new(None);
-    for (board, protocol) in [("new", BoardList::PROTOCOL), ("old", 2)] {
-        let list = json!({"protocol": protocol, "devices": devices});
+    for board in ["new", "old"] {
+        let list = json!({"devices": devices});
         registry.apply(&row(board, &list.to_string()));
     }
     for (key, value) in keys {
@@ -67,35 +67,6 @@ fn a_broken_rule_can_be_paused() {
 
     assert_eq!(check(&overview, "new/a", "new/a", "paused follow"), Ok(()));
     assert_eq!(check(&overview, "new/door", "gone/a", "paused toggle"), Ok(()));
-}
-
-#[test]
-fn a_board_with_an_old_list_gets_rules_and_limits() {
-    let overview = cluster(&[]).overview();
-
-    for (source, rule) in [
-        ("old/door", "set off"),
-        ("old/b", "follow"),
-        ("old/door", "toggle while old/b on"),
-        ("old/temp", "below 1 until 2"),
-        ("schedule", "1 to 2"),
-    ] {
-        assert_eq!(check(&overview, source, "new/a", rule), Ok(()), "{rule}");
-        assert_eq!(check(&overview, source, "old/a", rule), Ok(()), "{rule}");
-    }
-
-    let output = device("old/a");
-    let limit = Limit::parse("old/door off").unwrap();
-    assert_eq!(overview.check_limit(&output, &limit), Ok(()));
-    assert_eq!(overview.check_combine(&output), Ok(()));
-}
-
-#[test]
-fn a_stored_rule_of_a_board_with_an_old_list_is_valid_and_can_be_paused() {
-    let registry = cluster(&[("old/a/schedule", "1 to 2")]);
-
-    assert_eq!(problems(&registry), []);
-    assert_eq!(check(&registry.overview(), "schedule", "old/a", "paused 1 to 2"), Ok(()));
 }
 
 #[test]

@@ -9,7 +9,7 @@ mod syntax;
 
 use serde_json::json;
 
-use super::{BoardList, DeviceName, Overview};
+use super::{DeviceName, Overview};
 
 fn device(name: &str) -> DeviceName {
     DeviceName::parse(name).expect("a device name")
@@ -22,7 +22,7 @@ fn house() -> Overview {
     let range = json!({"min": 2, "max": 4, "gap": 1});
 
     let overview = json!({
-        "boards": {"house": {"protocol": BoardList::PROTOCOL, "located": true}},
+        "boards": {"house": {"located": true}},
         "devices": {
             "house/pump": {"kind": "output"},
             "house/bell": {"kind": "output", "momentary": true},

@@ -7,7 +7,7 @@
 //! 3. The board publishes the result in `info`, which this server watches.
 //!
 //! If the board does not respond, this server withdraws the command by restoring the previous value
-//! of `set`. `Delivery` lists the variations for old board lists, offline boards and a full store.
+//! of `set`. `Delivery` lists the variations for presses, offline boards and a full store.
 
 use std::future::pending;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, Txn
 use solder_cluster::member::{WatchStream, into_events};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_device_logic::{
-    Action, Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
+    Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
 };
 
 use super::withdraw::{withdraw_command, withdraw_press, withdraw_unconfirmed};
@@ -115,16 +115,13 @@ impl<'a> OutgoingCommand<'a> {
         Ok(())
     }
 
-    /// A board that claims commands responds to them explicitly. Otherwise the result is inferred
-    /// from the reported state.
+    /// A claimed command gets an outcome. The result of any other is inferred from the reported
+    /// state.
     fn confirmation(&self) -> Confirmation {
         if self.delivery == Delivery::Claimed {
-            return Confirmation::Outcome;
-        }
-
-        match self.payload {
-            Payload::Set(StoredCommand::Action(Action::Level(level))) => Confirmation::Level(level),
-            Payload::Set(_) | Payload::Press(_) => Confirmation::KnownState,
+            Confirmation::Outcome
+        } else {
+            Confirmation::KnownState
         }
     }
 

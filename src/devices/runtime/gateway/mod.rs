@@ -122,8 +122,11 @@ impl Gateway<'_> {
         registry: &DeviceRegistry,
         device: &DeviceName,
     ) -> Result<bool, Error> {
-        let previous =
-            if registry.runs_v0_1(&device.board) { Previous::Any } else { Previous::Acknowledged };
+        let previous = if registry.has_acknowledgements(&device.board) {
+            Previous::Acknowledged
+        } else {
+            Previous::Any
+        };
         let revision = registry.command_revision(device);
         restore_previous(self.cluster(), device, revision, previous).await
     }
@@ -207,8 +210,8 @@ impl Gateway<'_> {
         }
     }
 
-    /// Sends a command in the form that its board's version supports. With `IfOffline::Wait`, a
-    /// command for a board that is offline or does not respond is left in `set`.
+    /// Sends a command without using a reserve. With `IfOffline::Wait`, a command for a board that
+    /// is offline or does not respond is left in `set`.
     async fn send_within_quota(
         &self,
         registry: &DeviceRegistry,

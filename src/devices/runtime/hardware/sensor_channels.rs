@@ -184,7 +184,7 @@ impl SensorChannel {
     pub(super) fn value(&self, number: f64, config_scale: f64) -> f64 {
         let value = (number + self.offset) * self.scale;
 
-        // A config that was written for version 0.2 may already make the same correction.
+        // The config's `scale` may already make the same correction.
         let correction = self.quirk.correction(number);
         if config_scale == correction { value } else { value * correction }
     }

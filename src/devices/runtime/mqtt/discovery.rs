@@ -66,8 +66,7 @@ pub(super) struct RetainedConfig {
 }
 
 impl EntitySpec {
-    /// Leaves `has_auto_button` false. The caller sets it, because it depends on the board's
-    /// version.
+    /// Leaves `has_auto_button` false. The caller sets it, because it depends on the rules.
     pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
         let kind = state.kind;

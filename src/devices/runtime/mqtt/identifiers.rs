@@ -40,8 +40,8 @@ struct Assignment {
     platform: String,
 }
 
-/// A full identifier with its platform. Home Assistant distinguishes entities by both, so version
-/// 0.1 may have used one identifier twice.
+/// A full identifier with its platform. Home Assistant distinguishes entities by both, so the
+/// retained configs may have one identifier twice.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PlatformId {
     full_id: String,
@@ -262,8 +262,7 @@ mod tests {
         assert_eq!(assign(&mut other, &["b/a.b"]), ["b-a_b"]);
     }
 
-    /// Version 0.1 could use one identifier on two platforms, and Home Assistant shows both
-    /// entities.
+    /// Home Assistant shows both entities.
     #[test]
     fn keeps_an_identifier_that_two_platforms_share() {
         let mut ids = Identifiers::default();

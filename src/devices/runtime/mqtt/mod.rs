@@ -111,7 +111,7 @@ impl Broker {
     }
 
     /// Returns the credentials to try: first as written in the URL, then percent-decoded if that
-    /// differs. Version 0.1 did not decode them.
+    /// differs. A `%` in a password may be meant literally.
     fn logins(&self) -> Vec<Login> {
         let Some((user, password)) = self.user.clone() else { return Vec::new() };
         let written = Login { user, password };

@@ -52,7 +52,8 @@ pub(super) fn find_renames<'a>(
         }
 
         let mut renames = Renames::new();
-        if let Some(stored) = lists.remove(board) {
+        if let Some(mut stored) = lists.remove(board) {
+            stored.list.complete_names(&with_keys);
             renames = renames_in_list(identity, board, &stored.list, &with_keys, plan);
             mapping.lists.insert(board, stored);
         }
@@ -83,7 +84,7 @@ fn old_units(mapping: &NameMapping<'_>, board: &str, list: &BoardList) -> OldUni
         return units;
     }
 
-    for (old_name, listed) in list.devices.iter().flatten() {
+    for (old_name, listed) in &list.devices {
         let renamed = mapping.names.get(board).and_then(|renames| renames.get(old_name));
         let name = renamed.unwrap_or(old_name);
         if is_unit_replaced(&listed.unit, identity.devices.get(name).map(DeviceConfig::unit)) {
@@ -119,7 +120,6 @@ fn own_board_names<'a>(
     let member = identity.member.to_string();
     boards.retain(|&board| match lists.get(board) {
         Some(stored) if !stored.list.member.is_empty() => stored.list.member == member,
-        // The list was written by version 0.1, or is missing.
         _ => board == identity.board || identity.former_name == Some(board),
     });
     boards
@@ -173,7 +173,7 @@ fn renames_in_list(
     with_keys: &BTreeSet<String>,
     plan: &mut RenamePlan,
 ) -> Renames {
-    let stored = locate_all(list, with_keys);
+    let stored = locate_all(list);
     let configured = configured_locations(identity.devices, list);
     let checksums = argument_checksums(identity.devices);
     let mut renames = match_devices(&stored, identity.programs, &configured, &checksums);
@@ -215,7 +215,7 @@ pub(crate) fn renames_between(
     lines: Vec<ListedLine>,
     noted: &Renames,
 ) -> Renames {
-    let list = BoardList { lines, devices: Some(list_devices(old)), ..BoardList::default() };
+    let list = BoardList { lines, devices: list_devices(old), ..BoardList::default() };
     let before = configured_locations(old, &list);
     let after = configured_locations(new, &list);
 
@@ -247,7 +247,7 @@ fn retain_plausible(
 ) {
     matches.retain(|old, new| !noted.contains_key(old) && !noted.values().any(|name| name == new));
 
-    let Some(before) = &before.devices else { return };
+    let before = &before.devices;
     let after = list_devices(after);
     let number = |device: &ListedDevice| device.number.map(|range| (range, device.unit.clone()));
     matches.retain(|old, new| before.get(old).and_then(number) == after.get(new).and_then(number));

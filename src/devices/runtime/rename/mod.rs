@@ -175,7 +175,7 @@ impl NameMapping<'_> {
         let list = self.base_list().map(|stored| stored.list.clone()).unwrap_or_default();
 
         let is_renamed = |name: &String| self.names.values().any(|names| names.contains_key(name));
-        let mut devices = list.devices.unwrap_or_default();
+        let mut devices = if list.is_inferred { BTreeMap::new() } else { list.devices };
 
         // The moved commands were given with the polarity that their devices had before.
         let mut configured = list_devices(self.identity.devices);
@@ -189,7 +189,8 @@ impl NameMapping<'_> {
         devices.retain(|name, _| !is_renamed(name));
         devices.extend(configured);
 
-        BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
+        let member = self.identity.member.to_string();
+        BoardList { member, devices, is_inferred: false, ..list }
     }
 }
 

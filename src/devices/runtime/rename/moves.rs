@@ -86,7 +86,10 @@ impl NameMapping<'_> {
     fn is_superseded(&self, row: &KeyRow) -> bool {
         let Some((device, part)) = DeviceName::from_key(&row.key) else { return false };
         let Some(stored) = self.lists.get(&*device.board) else { return false };
-        let Some(listed) = &stored.list.devices else { return false };
+        if stored.list.is_inferred {
+            return false;
+        }
+        let listed = &stored.list.devices;
 
         // After the move, the list lacks the old name.
         let mut unmoved = self.identity.noted.iter().filter(|(old, _)| listed.contains_key(*old));

@@ -150,8 +150,8 @@ fn virtual_device(kind: &str) -> DeviceConfig {
     DeviceConfig::new("virtual", HardwareKind::Number(spec))
 }
 
-/// Returns the list of a board with these devices. Without `member`, it has the format of
-/// version 0.1.
+/// Returns the list of a board with these devices. Without `member`, it has only lines, from
+/// which the devices are inferred.
 fn list(text: &str, member: Option<NodeId>) -> String {
     let mut lines = Vec::new();
     let mut listed_devices = json!({});

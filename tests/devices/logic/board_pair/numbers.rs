@@ -368,7 +368,7 @@ fn renewal_at_the_last_moment_counts_and_writes_nothing() {
 }
 
 #[test]
-fn reading_of_version_0_4_lasts_from_its_last_confirmation() {
+fn reading_without_an_expiry_lasts_from_its_last_confirmation() {
     let mut pair = setup_reading();
     let mut report = pair.report("hall/temp");
     report.clock.as_mut().unwrap().expires_in_ms = None;

@@ -271,7 +271,6 @@ pub(super) fn device_list_schema() -> Value {
         "value": string(),
     });
     let properties = json!({
-        "protocol": integer().doc("The version of the responding board's device protocol."),
         "orphans": array_of(object(orphan).required(&["output", "source", "value"]))
             .doc("The rules and limits of removed outputs."),
         "waiting": map_of(wanted_level_schema())

@@ -110,8 +110,8 @@ impl RemoteInput {
         Some(self.valid_until.unwrap_or(unproven_since + max_age))
     }
 
-    /// Takes a proof that a reading had this much time left. Version 0.4.0 does not tell, so its
-    /// readings count as renewed by each proof.
+    /// Takes a proof that a reading had this much time left. Without that time, as for the press of
+    /// a switch that has since become unknown, the proof renews the reading.
     fn prolong(&mut self, proven_at: Duration, expires_in: Option<Duration>) {
         let Some(max_age) = self.report.as_ref().and_then(|report| report.max_age) else { return };
         let valid_until = proven_at + expires_in.unwrap_or(max_age).min(max_age);

@@ -36,8 +36,8 @@ pub struct ReportCheck {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckResult {
     Confirmed(ConfirmedReports),
-    /// The board is older than 0.4.0. But it is not offline, its leases are alive, and this board
-    /// has everything that the cluster has committed.
+    /// The board runs no devices, so it cannot confirm reports. But it is not offline, the leases
+    /// are alive, and this board has everything that the cluster has committed.
     Alive,
     /// Like `Alive`, but no member has the board's name. Either a program writes its reports, or
     /// the board has been removed.
@@ -55,7 +55,7 @@ pub struct ConfirmedReports {
     pub now_ms: u64,
     /// The revision of each report that is true now, by the name of its device.
     pub revisions: BTreeMap<String, i64>,
-    /// When the readings among those devices reach their `max-age`. Version 0.4.0 omits this.
+    /// When the readings among those devices reach their `max-age`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub expires_in_ms: BTreeMap<String, u64>,
 }

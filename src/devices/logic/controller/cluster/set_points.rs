@@ -115,7 +115,7 @@ impl SetPoints {
         }
 
         let list = row.live_value().and_then(BoardList::parse);
-        let mut listed = list.and_then(|list| list.devices).unwrap_or_default();
+        let mut listed = list.unwrap_or_default().devices;
         for (name, input) in self.inputs.iter_mut().filter(|(name, _)| name.board == board) {
             input.listed = listed.remove(&name.name);
         }

@@ -137,7 +137,7 @@ impl StoredCause {
 }
 
 /// A stored cause, as far as its display depends on it. Reports and histories store causes as text,
-/// which is shared with older versions and cannot change.
+/// so that text cannot change.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", content = "name", rename_all = "kebab-case")]
 pub enum ShownCause<'a> {

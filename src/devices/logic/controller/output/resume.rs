@@ -34,7 +34,7 @@ impl Output {
             || self.attempted_action().is_some_and(is_timed_on)
     }
 
-    /// The intended level as a command that every version can read from the key `set`.
+    /// The intended level as a command for the key `set`.
     pub(crate) fn intent_as_action(&self) -> Action {
         let intent = self.intent();
         if let Some(current) = self.manual.current()

@@ -291,5 +291,5 @@ pub(crate) fn board_list(config: &Config, devices: &Devices) -> BoardList {
         .map(|(name, device)| (name.clone(), device.to_listed()))
         .collect();
 
-    BoardList { devices: Some(devices), protocol: BoardList::PROTOCOL, ..config.list.clone() }
+    BoardList { devices, protocol: BoardList::PROTOCOL, ..config.list.clone() }
 }

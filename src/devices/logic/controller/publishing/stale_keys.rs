@@ -46,8 +46,8 @@ impl StaleKeys {
 impl ReportPublisher {
     /// Deletes the keys of devices that were removed from the config before the start.
     pub(crate) fn delete_removed_devices(&mut self, devices: &Devices, keys: &KeyCache) {
-        let Some(listed) = keys.board_list().and_then(|list| list.devices) else { return };
-        for (name, device) in listed {
+        let Some(list) = keys.board_list().filter(|list| !list.is_inferred) else { return };
+        for (name, device) in list.devices {
             if !devices.contains(&name) {
                 self.delete_device_keys(keys.device(&name), device.counter);
             }

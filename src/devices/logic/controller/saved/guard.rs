@@ -24,7 +24,7 @@ pub struct OffOverride {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_s: Option<i64>,
     pub by: String,
-    /// The level to which the output returns after `off for`. Version 0.4.0 never has one.
+    /// The level to which the output returns after `off for`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub return_millionths: Option<u32>,
     /// The level of the return comes from the client in `by` too.
@@ -62,7 +62,7 @@ pub struct Guard {
     pub version: u64,
     /// The `Stamp` of the store. Revisions and versions from another store are meaningless.
     pub incarnation: String,
-    /// The name by which the limit refers to this board. It is empty before version 0.4.0.
+    /// The name by which the limit refers to this board. Empty if it is unknown.
     pub board: String,
 }
 

@@ -1,10 +1,11 @@
 //! The format of the state that survives a restart, in the key `saved` and in the state files.
 //!
 //! `output::resume` converts an output to and from this state, and `storage` decides when it is
-//! written. `guard` has the format of the guard file.
+//! written. `guard` has the format of the guard file, and `migrate` supplies missing facts.
 
 mod guard;
 mod known;
+pub(super) mod migrate;
 mod stamp;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ pub struct SavedState {
     pub active_low: Option<bool>,
     /// The last revision of the command key `set` that has a result.
     pub seen: i64,
-    /// Increases with each change. It is 0 in files written by early 0.2.0, which lack this field.
+    /// Increases with each change.
     pub version: u64,
     /// The `Stamp` of the store for which an output's state was saved.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -87,7 +88,7 @@ pub struct SavedState {
     /// The levels of the entries of `wires` that are between off and on, in millionths.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub dimmed: BTreeMap<String, u32>,
-    /// Missing if no rule wanted a level, or before version 0.3.0.
+    /// Missing if no rule wanted a level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rules: Option<SavedRules>,
     #[serde(skip_serializing_if = "Option::is_none")]

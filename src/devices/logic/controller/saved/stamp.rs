@@ -3,7 +3,7 @@
 //! A store is identified by the random ID of its data directory. After a rewind within the same
 //! directory, the number of rewinds follows, as in `5d1c0b7e-2`.
 
-use super::SavedState;
+use super::{SavedState, migrate};
 
 /// The upper half of a version is an epoch. See [`Stamp::next_epoch`].
 const EPOCH_BITS: u32 = 32;
@@ -16,8 +16,8 @@ const EPOCH_MAX: u64 = 1 << 30;
 pub(crate) struct Stamp {
     start_number: u64,
     incarnation: String,
-    /// See `Config::has_always_stamped`.
-    has_always_stamped: bool,
+    /// The stamp that applies to state without one.
+    default: String,
 }
 
 impl Stamp {
@@ -31,7 +31,8 @@ impl Stamp {
             0 => directory.to_owned(),
             _ => format!("{directory}-{rewinds}"),
         };
-        Stamp { start_number, incarnation, has_always_stamped }
+        let default = migrate::default_stamp(self::directory(&incarnation), has_always_stamped);
+        Stamp { start_number, incarnation, default }
     }
 
     pub(crate) fn incarnation(&self) -> &str {
@@ -51,19 +52,17 @@ impl Stamp {
 
     /// Returns whether state with this stamp was saved since the last rewind.
     pub(crate) fn is_own(&self, incarnation: &str) -> bool {
-        self.or_directory(incarnation) == self.incarnation
+        self.or_default(incarnation) == self.incarnation
     }
 
     /// Returns whether state with this stamp was saved from the current data directory. Its version
     /// can then be compared with this board's versions.
     pub(crate) fn is_from_directory(&self, incarnation: &str) -> bool {
-        directory(self.or_directory(incarnation)) == directory(&self.incarnation)
+        directory(self.or_default(incarnation)) == directory(&self.incarnation)
     }
 
-    /// Gives the state of older versions the stamp that it would have today.
-    fn or_directory<'a>(&'a self, incarnation: &'a str) -> &'a str {
-        let is_unstamped = incarnation.is_empty() && !self.has_always_stamped;
-        if is_unstamped { directory(&self.incarnation) } else { incarnation }
+    fn or_default<'a>(&'a self, incarnation: &'a str) -> &'a str {
+        if incarnation.is_empty() { &self.default } else { incarnation }
     }
 
     /// Stamps a state, and gives it the next version or the first version of a new epoch.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use solder_device_logic::DeviceRegistry;
 
-use super::{OFFLINE, Reconciler, offline_v0_1};
+use super::{OFFLINE, Reconciler, unlisted_boards};
 use crate::mqtt::discovery::{self, RetainedConfig};
 use crate::mqtt::topics::{Topic, TopicPart};
 
@@ -14,10 +14,9 @@ impl Reconciler {
     ///
     /// It touches only boards that certainly belong to this cluster. Configs are deleted first and
     /// the availability of devices last, so that the board is still recognized after an
-    /// interruption. Offline boards that run version 0.1 keep their topics, and are marked as
-    /// offline.
+    /// interruption. The [`unlisted_boards`] keep their topics, and are marked as offline.
     pub(super) fn remove_unknown(&mut self, registry: &DeviceRegistry) {
-        let unlisted_boards = offline_v0_1(registry);
+        let unlisted_boards = unlisted_boards(registry);
         let retained_topics = self.retained_topics();
         let mut boards = self.own_boards(&retained_topics);
         boards.retain(|board| !unlisted_boards.contains(board));
@@ -52,8 +51,8 @@ impl Reconciler {
     fn own_boards<'a>(&'a self, retained_topics: &'a [(String, Topic)]) -> BTreeSet<&'a str> {
         let mut boards: BTreeSet<&str> = self.boards.keys().map(String::as_str).collect();
 
-        // Version 0.1 does not publish the availability of a device, and all its clusters share one
-        // prefix. So a board without such a topic may belong to another cluster.
+        // Only the owner of the prefix publishes the availability of devices. A board without such
+        // a topic may belong to another cluster.
         for (_, topic) in retained_topics {
             if let Topic::Device(name, TopicPart::Availability) = topic {
                 boards.insert(&name.board);

@@ -17,8 +17,8 @@
 //! properties of a device that appear in the config.
 //!
 //! Removing a device also deletes its settings in Home Assistant. So a device is removed only if
-//! the registry is complete (it was read with a quorum), and never from an offline board that runs
-//! version 0.1, whose devices may not all be known.
+//! the registry is complete (it was read with a quorum), and never from an offline board whose list
+//! may lack some devices.
 
 mod cleanup;
 mod configs;
@@ -29,8 +29,8 @@ use std::mem;
 
 use serde_json::{Map, Value, json};
 use solder_device_logic::{
-    Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health,
-    KeyPart, PriorityRow, UNKNOWN,
+    Automation, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, KeyPart,
+    PriorityRow, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -157,8 +157,8 @@ impl Reconciler {
 
         for (board, list) in registry.boards() {
             boards.insert(board.to_owned());
-            if let Some(BoardList { devices: Some(listed), .. }) = list {
-                devices.extend(device_names(board, listed));
+            if let Some(list) = list {
+                devices.extend(device_names(board, &list.devices));
             }
         }
 
@@ -174,7 +174,7 @@ impl Reconciler {
         registry: &DeviceRegistry,
         changed: &ChangeSet,
     ) -> Vec<Message> {
-        let unlisted_boards = offline_v0_1(registry);
+        let unlisted_boards = unlisted_boards(registry);
         let mut affected_boards = changed.boards.clone();
         let mut boards_with_new_specs = BTreeSet::new();
         let mut removed = Vec::new();
@@ -365,17 +365,10 @@ fn device_names<T>(board: &str, devices: &BTreeMap<String, T>) -> impl Iterator<
     devices.keys().map(move |name| DeviceName::new(board, name))
 }
 
-/// Returns the offline boards that run version 0.1. Those boards do not list their devices, so a
-/// server that has not seen their reports may know only some devices.
-fn offline_v0_1(registry: &DeviceRegistry) -> BTreeSet<&str> {
-    let mut boards = BTreeSet::new();
-    for (board, list) in registry.boards() {
-        let is_v0_1 = list.is_some_and(|list| list.devices.is_none());
-        if is_v0_1 && !registry.is_online(board) {
-            boards.insert(board);
-        }
-    }
-    boards
+/// Returns the offline boards whose lists may lack some devices.
+fn unlisted_boards(registry: &DeviceRegistry) -> BTreeSet<&str> {
+    let inferred = registry.boards().filter(|(_, list)| list.is_some_and(|list| list.is_inferred));
+    inferred.map(|(board, _)| board).filter(|board| !registry.is_online(board)).collect()
 }
 
 /// Returns a device's state, or `None` if it was removed.
@@ -389,7 +382,7 @@ fn device_state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceSt
     }
 
     let (_, list) = registry.boards().find(|(board, _)| *board == name.board)?;
-    let listed = list?.devices.as_ref()?.get(&name.name)?;
+    let listed = list?.devices.get(&name.name)?;
 
     let reason = format!("{} does not serve it", name.board);
     Some(DeviceState { reason, health: Health::Offline, ..DeviceState::from_listed(listed) })

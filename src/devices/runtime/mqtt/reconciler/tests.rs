@@ -6,7 +6,7 @@ use std::slice;
 
 use solder_base::types::Revision;
 use solder_device_logic::controller::Changes;
-use solder_device_logic::{KeyPart, ListedDevice, ListedLine, Report};
+use solder_device_logic::{BoardList, KeyPart, ListedDevice, Report};
 
 use super::*;
 
@@ -97,7 +97,7 @@ fn set_devices(registry: &mut DeviceRegistry, board: &str, devices: &[&str]) {
         list.insert(device.name, report.device);
     }
 
-    registry.apply_list(board, Some(BoardList { devices: Some(list), ..BoardList::default() }));
+    registry.apply_list(board, Some(BoardList { devices: list, ..BoardList::default() }));
 }
 
 fn device_report(line: usize, kind: &str, state: &str) -> Report {
@@ -124,8 +124,8 @@ fn expire_reports(registry: &mut DeviceRegistry, board: &str, devices: &[&str]) 
     }
 }
 
-/// Returns the messages that version 0.1 publishes for a board with one output.
-fn v0_1_messages(board: &str, board_id: &str, device: &str, key: &str) -> [Message; 3] {
+/// Returns the retained messages of a board with one output, without the output's availability.
+fn ownerless_messages(board: &str, board_id: &str, device: &str, key: &str) -> [Message; 3] {
     let config_topic = format!("homeassistant/device/solder-{board_id}/config");
     let state_topic = format!("solder/{board}/{device}");
     let availability_topic = format!("solder/{board}/availability");
@@ -351,12 +351,11 @@ fn a_board_that_takes_over_corrects_stale_topics() {
     assert_eq!(broker.retained.keys().find(old), None);
 }
 
-/// Clusters of version 0.1 share one prefix, and their boards do not list their devices.
 #[test]
-fn keeps_the_entities_that_version_0_1_has_published() {
+fn keeps_the_entities_of_a_board_whose_cluster_or_devices_are_unknown() {
     let mut broker = Broker::default();
-    broker.receive(&v0_1_messages("Лампы", "_____", "Насос", "_____"));
-    broker.receive(&v0_1_messages("shed", "shed", "pump", "pump"));
+    broker.receive(&ownerless_messages("Лампы", "_____", "Насос", "_____"));
+    broker.receive(&ownerless_messages("shed", "shed", "pump", "pump"));
 
     let mut registry = DeviceRegistry::new(None);
     set_devices(&mut registry, "Лампы", &["Насос output on", "Лампа output on"]);
@@ -370,9 +369,7 @@ fn keeps_the_entities_that_version_0_1_has_published() {
     );
 
     // Now the board belongs to this cluster, and is offline.
-    let line = |user: &str| ListedLine { consumer: user.into(), ..ListedLine::default() };
-    let lines = vec![line("solder fan"), line("")];
-    registry.apply_list("shed", Some(BoardList { lines, ..BoardList::default() }));
+    registry.apply_list("shed", BoardList::parse(br#"{"lines":[{"user":"solder fan"}]}"#));
     broker.receive(&connect(&broker).reconcile(&registry, true));
     assert_eq!(broker.text("solder/shed/availability"), "offline");
     assert!(broker.names().contains(&"pump"), "{:?}", broker.names());

@@ -14,8 +14,7 @@
 //!   (`seen`), and a `version`.
 //! - `info` holds the board's last report.
 //!
-//! A state's *version* is a counter that grows with each change. The files and keys of early 0.2.0
-//! (the first of the two 0.2.0 releases) and older have no version, which reads as 0.
+//! A state's *version* is a counter that grows with each change.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +22,7 @@ use crate::controller::cluster::{DeviceKeys, KeyCache};
 use crate::controller::common::StoredCause;
 use crate::controller::device::Device;
 use crate::controller::output::Output;
-use crate::controller::saved::{SavedState, Stamp};
+use crate::controller::saved::{SavedState, Stamp, migrate};
 use crate::{Action, KeyPart, Level, Report, token_of_client};
 
 /// A state that an output could be restored from.
@@ -72,14 +71,8 @@ impl Candidate {
         stamp: &Stamp,
     ) -> Candidate {
         let Some(mut file) = file else { return self };
-
-        // A file of early 0.2.0 has no version to compare. It gets a version above that of the
-        // keys, unless `set` holds a new command that the file has not seen. A stamped file has
-        // version 0 only before the output's first decision.
-        let is_unversioned = file.version == 0 && file.incarnation.is_empty();
-        if is_unversioned && !has_unseen_command(keys, &file) {
-            file.version = stamp.next_epoch(self.state.version);
-        }
+        let lacks_command = has_unseen_command(keys, &file);
+        migrate::add_version(&mut file, self.state.version, lacks_command, stamp);
 
         if file.version > self.state.version {
             Candidate { state: file, is_inferred: false }
@@ -94,9 +87,7 @@ impl Device {
     pub(crate) fn stored_state(&self, cache: &KeyCache) -> Candidate {
         let keys = cache.device(&self.name.name);
 
-        // If the board's last device list shows early 0.2.0 or older, which neither claims commands
-        // nor updates `saved`, then `saved` may be stale.
-        let is_saved_current = cache.board_list().is_none_or(|list| list.claims_commands());
+        let is_saved_current = cache.board_list().is_none_or(|list| list.has_current_states());
         if is_saved_current && let Some(saved) = keys.saved() {
             let state = SavedState { claimed: None, ..saved.clone() };
             return Candidate { state, is_inferred: false };
@@ -151,8 +142,7 @@ impl Device {
             }
             state.seen = set_revision;
         } else if is_inferred {
-            // Nothing records whether early 0.2.0 or older has executed the command, so mark it as
-            // done.
+            // Nothing records whether the command has been executed, and it must not run twice.
             state.seen = set_revision;
         }
         state

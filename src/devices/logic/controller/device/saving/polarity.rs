@@ -7,17 +7,14 @@
 use super::candidate::Candidate;
 use crate::controller::cluster::KeyCache;
 use crate::controller::device::Device;
-use crate::controller::saved::{OffOverride, SavedState};
+use crate::controller::saved::{OffOverride, SavedState, migrate};
 use crate::{KeyPart, Level};
 
 impl KeyCache {
-    /// Tells whether an output was `active-low` when it saved `state`. A state that is inferred, or
-    /// older than version 0.6, has the polarity in the board's list. `None`: it is unknown.
+    /// Tells whether an output was `active-low` when it saved `state`. If the state does not say,
+    /// the board's list decides. `None`: it is unknown.
     pub(crate) fn was_active_low(&self, name: &str, state: Option<&SavedState>) -> Option<bool> {
-        state.and_then(|state| state.active_low).or_else(|| {
-            let list = self.board_list().filter(|list| list.has_polarities())?;
-            Some(list.devices?.get(name)?.active_low)
-        })
+        state.and_then(|state| state.active_low).or_else(|| self.board_list()?.is_active_low(name))
     }
 }
 
@@ -30,17 +27,14 @@ impl Device {
         let name = &self.name.name;
         let is_inverted = cache.was_active_low(name, Some(state)) == Some(!self.spec.active_low);
 
-        // Versions before 0.6 took `initial = "high"` for "on", even with `active-low`. An output
-        // without a key `set` has never had any level but its initial one.
-        let is_from_ambiguous_setting = self.spec.active_low
-            && state.active_low.is_none()
-            && state.level() > output.settings().initial
-            && !cache.device(name).has(KeyPart::Set);
-        if !is_inverted && !is_from_ambiguous_setting {
+        let settings = output.settings();
+        let has_command = cache.device(name).has(KeyPart::Set);
+        let is_uninverted = self.spec.active_low
+            && migrate::is_uninverted_initial(state, settings.initial, has_command);
+        if !is_inverted && !is_uninverted {
             return false;
         }
 
-        let settings = output.settings();
         let level = settings.safe_level().min(settings.initial);
         if level == Level::OFF && state.level().is_on() {
             log::warn!(

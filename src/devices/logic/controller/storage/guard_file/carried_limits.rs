@@ -48,7 +48,7 @@ impl Guard {
         let Some(row) = keys.row(KeyPart::Limit) else { return };
         let stored = String::from_utf8_lossy(&row.value);
 
-        // A backup keeps its revisions, so an older form of the limit has a lower revision. A
+        // A backup keeps its revisions, so an outdated copy of the limit has a lower revision. A
         // higher revision is a later edit or belongs to an unrelated cluster, so both limits apply.
         if row.rev.main.0 > self.limit_revision
             && let Some(both) = with_conditions_of(&stored, carried)
