@@ -3,25 +3,37 @@
 //!
 //! A target panics if the tested code panics or contradicts itself.
 
+mod consul;
+mod dbus;
 mod disk;
+mod dns;
 mod etcd;
 mod http;
 #[cfg(feature = "grpc")]
 mod http2;
 mod json;
+mod mdns;
+mod mqtt;
 mod peer;
+mod pigpio;
 mod raft;
 mod txn;
 
 use solder_base::types::Command;
 
+pub use self::consul::consul_filter;
+pub use self::dbus::dbus_message;
 pub use self::disk::{snapshot_stream, wal_records};
+pub use self::dns::dns_query;
 pub use self::etcd::etcd_snapshot;
 pub use self::http::{http_chunked, http_head};
 #[cfg(feature = "grpc")]
 pub use self::http2::http2_authority;
 pub use self::json::{json_bodies, proto_messages};
+pub use self::mdns::mdns_packet;
+pub use self::mqtt::{mqtt_message, mqtt_stream};
 pub use self::peer::{peer_frames, peer_greeting};
+pub use self::pigpio::pigpio_session;
 pub use self::raft::raft_step;
 pub use self::txn::txn_text;
 
@@ -44,6 +56,13 @@ pub const ALL: &[(&str, Target)] = &[
     ("peer_frames", peer_frames),
     ("raft_step", raft_step),
     ("txn_text", txn_text),
+    ("consul_filter", consul_filter),
+    ("dbus_message", dbus_message),
+    ("dns_query", dns_query),
+    ("mdns_packet", mdns_packet),
+    ("mqtt_message", mqtt_message),
+    ("mqtt_stream", mqtt_stream),
+    ("pigpio_session", pigpio_session),
 ];
 
 /// Decodes a command. Once encoded, it must be decoded as the same command.

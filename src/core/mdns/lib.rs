@@ -41,6 +41,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 pub use self::announce::Announcer;
 pub use self::browse::{AddressAnswer, browse, resolve, resolve_with_senders};
+pub use self::packets::Packet;
+pub use self::responder::{Destination, PacketSource, Publication, Responder};
 pub use self::service::{MdnsService, ServiceHost, ServiceRecords, ServiceType, SharedName};
 
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);

@@ -36,7 +36,7 @@ const FRAME_RECORD_BYTES: usize = 1440;
 const RECORD_HEADER_BYTES: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Packet {
+pub struct Packet {
     pub(super) id: u16,
     pub(super) is_response: bool,
     pub(super) questions: Vec<Question>,
@@ -104,7 +104,7 @@ impl Packet {
     }
 
     /// Omits whatever exceeds the largest packet size.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let Ok(mut message) = MessageBuilder::from_target(StaticCompressor::new(Vec::new()));
         message.set_push_limit(PACKET_BYTES_MAX);
         message.header_mut().set_id(self.id);
@@ -125,7 +125,7 @@ impl Packet {
 
     /// Returns `None` for a packet that must be ignored. Skips records with invalid data, and
     /// questions and records of other classes.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Packet> {
+    pub fn decode(bytes: &[u8]) -> Option<Packet> {
         let message = Message::from_slice(bytes).ok()?;
         let header = message.header();
         if header.opcode() != Opcode::QUERY || header.rcode() != Rcode::NOERROR {

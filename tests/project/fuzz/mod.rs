@@ -43,14 +43,21 @@ macro_rules! fuzz_tests {
 
 fuzz_tests! {
     command_decode,
+    consul_filter,
+    dbus_message,
+    dns_query,
     etcd_snapshot,
     #[cfg(feature = "grpc")]
     http2_authority,
     http_chunked,
     http_head,
     json_bodies,
+    mdns_packet,
+    mqtt_message,
+    mqtt_stream,
     peer_frames,
     peer_greeting,
+    pigpio_session,
     proto_messages,
     raft_step,
     snapshot_stream,

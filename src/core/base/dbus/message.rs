@@ -203,7 +203,7 @@ fn length_prefix(bytes: usize) -> [u8; 4] {
     u32::try_from(bytes).expect("messages are short").to_le_bytes()
 }
 
-pub(super) fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
+pub fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
     let mut message = vec![LITTLE_ENDIAN, CALL, NO_AUTO_START, PROTOCOL_VERSION];
     message.extend_from_slice(&length_prefix(body.bytes.len()));
     message.extend_from_slice(&serial.to_le_bytes());
@@ -253,7 +253,7 @@ fn put_signature(message: &mut Vec<u8>, signature: &[u8]) {
 }
 
 /// Decodes the first message, and returns it with its length. Returns `None` if it is incomplete.
-pub(super) fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
+pub fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
     if received.len() < HEADER_BYTES {
         return Ok(None);
     }

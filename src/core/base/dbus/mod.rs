@@ -18,8 +18,8 @@ use std::time::Duration;
 use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
-pub use self::message::{Body, Message, Method, Reader};
-use self::message::{ERROR, MESSAGE_BYTES_MAX, REPLY, SIGNAL, decode, encode_call, invalid};
+pub use self::message::{Body, Message, Method, Reader, decode, encode_call};
+use self::message::{ERROR, MESSAGE_BYTES_MAX, REPLY, SIGNAL, invalid};
 use crate::signal::within;
 
 /// The default socket of the system bus. `SOCKET_VARIABLE` overrides it.

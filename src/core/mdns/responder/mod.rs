@@ -31,7 +31,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use self::claim::{Claim, PROBE_INTERVAL, WantedName};
-pub(super) use self::publication::Publication;
+pub use self::publication::Publication;
 use self::zone::{MULTICAST_INTERVAL, Zone};
 use super::packets::Packet;
 use super::records::{DnsName, Record};
@@ -45,19 +45,19 @@ const LEGACY_TTL_S: u32 = 10;
 
 /// Where a packet came from.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PacketSource {
-    pub(super) address: SocketAddr,
+pub struct PacketSource {
+    pub address: SocketAddr,
     /// The packet was sent to the mDNS group, so no router has forwarded it.
-    pub(super) is_multicast: bool,
+    pub is_multicast: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Destination {
+pub enum Destination {
     Group(Family),
     Host(SocketAddr),
 }
 
-pub(super) struct Responder {
+pub struct Responder {
     interface: u32,
     publication: Publication,
     /// The claims for the names of all services in `publication`.
@@ -73,7 +73,7 @@ pub(super) struct Responder {
 }
 
 impl Responder {
-    pub(super) fn new(interface: u32, rng: fastrand::Rng) -> Responder {
+    pub fn new(interface: u32, rng: fastrand::Rng) -> Responder {
         Responder {
             interface,
             publication: Publication::default(),
@@ -87,7 +87,7 @@ impl Responder {
     }
 
     /// Replaces what is published, and withdraws the records that are no longer true.
-    pub(super) fn publish(&mut self, publication: &Publication, now: Instant) {
+    pub fn publish(&mut self, publication: &Publication, now: Instant) {
         let old_addresses = self.addresses();
         self.publication = publication.clone();
         let addresses = self.addresses();
@@ -138,7 +138,7 @@ impl Responder {
     }
 
     /// Handles a packet from this interface. `poll` returns the responses.
-    pub(super) fn receive(&mut self, packet: &Packet, source: PacketSource, now: Instant) {
+    pub fn receive(&mut self, packet: &Packet, source: PacketSource, now: Instant) {
         // A routed packet may have a forged source (RFC 6762, 5.5 and 11).
         let from = source.address;
         if !source.is_multicast && !self.is_on_link(from) {
@@ -167,14 +167,14 @@ impl Responder {
     }
 
     /// When `poll` must be called, even if no packet arrives. An idle responder has no deadline.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub fn deadline(&self) -> Option<Instant> {
         let probes = self.claims.values().filter_map(Claim::deadline);
         let multicasts = self.zones.values().filter_map(Zone::deadline);
         probes.chain(multicasts).min()
     }
 
     /// Returns the packets to send. Call it after `publish` and `receive`, and at the deadline.
-    pub(super) fn poll(&mut self, now: Instant) -> Vec<(Destination, Packet)> {
+    pub fn poll(&mut self, now: Instant) -> Vec<(Destination, Packet)> {
         self.probe(now);
         for (&family, zone) in &mut self.zones {
             for packet in zone.take_due(now) {

@@ -13,7 +13,7 @@ use crate::{Family, MdnsService, Network, Role, ServiceHost, ServiceRecords};
 
 /// What this board publishes, and where.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Publication {
+pub struct Publication {
     pub(crate) member: Option<MdnsService>,
     pub(crate) records: Rc<ServiceRecords>,
     /// All networks, including those of `records`.
@@ -22,7 +22,7 @@ pub(crate) struct Publication {
 }
 
 impl Publication {
-    pub(crate) fn new(
+    pub fn new(
         member: Option<MdnsService>,
         member_networks: Vec<Network>,
         records: Rc<ServiceRecords>,

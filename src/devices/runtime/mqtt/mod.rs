@@ -61,6 +61,8 @@ pub use self::input::{
 };
 use self::publisher::MqttPublisher;
 pub use self::subscriber::subscribe;
+pub use self::topics::{Topic, TopicPart, Topics};
+pub use self::truncator::Truncator;
 use crate::View;
 
 /// The longest pause before the publisher reconnects. After a power cut, a board is often up long

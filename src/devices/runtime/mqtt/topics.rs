@@ -34,13 +34,13 @@ const ESCAPE_BYTES: usize = 3;
 
 /// Builds and parses the topics under one prefix, such as `solder`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Topics {
+pub struct Topics {
     prefix: String,
 }
 
 /// One of a device's topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TopicPart {
+pub enum TopicPart {
     State,
     Level,
     Availability,
@@ -72,7 +72,7 @@ impl TopicPart {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Topic {
+pub enum Topic {
     /// The availability topic of a board.
     Board(String),
     Device(DeviceName, TopicPart),
@@ -88,7 +88,7 @@ impl Topic {
 }
 
 impl Topics {
-    pub(super) fn new(prefix: &str) -> Topics {
+    pub fn new(prefix: &str) -> Topics {
         Topics { prefix: prefix.to_owned() }
     }
 
@@ -128,11 +128,11 @@ impl Topics {
         filters
     }
 
-    pub(super) fn board(&self, board: &str) -> String {
+    pub fn board(&self, board: &str) -> String {
         format!("{}/{}/{AVAILABILITY}", self.prefix, escape(board))
     }
 
-    pub(super) fn device(&self, device: &DeviceName, part: TopicPart) -> String {
+    pub fn device(&self, device: &DeviceName, part: TopicPart) -> String {
         let name = match device.name.as_str() {
             AVAILABILITY => ESCAPED_AVAILABILITY.to_owned(),
             name => escape(name),
@@ -143,7 +143,7 @@ impl Topics {
     }
 
     /// Parses a topic. Returns `None` unless it belongs to a board or device of this cluster.
-    pub(super) fn parse(&self, topic: &str) -> Option<Topic> {
+    pub fn parse(&self, topic: &str) -> Option<Topic> {
         let mut levels = topic.strip_prefix(&self.prefix)?.strip_prefix('/')?.split('/');
         let board = unescape(levels.next()?)?;
         let name = levels.next()?;

@@ -12,7 +12,7 @@ const LENGTH_BITS: u8 = 0x7f;
 const LENGTH_CONTINUES: u8 = 0x80;
 const HEADER_BYTES_MAX: usize = 5;
 
-pub(super) struct Truncator {
+pub struct Truncator {
     body_bytes_max: usize,
     /// The incomplete header of the next packet.
     header: Vec<u8>,
@@ -23,12 +23,12 @@ pub(super) struct Truncator {
 
 impl Truncator {
     /// The stream must be at the start of a packet.
-    pub(super) fn new(body_bytes_max: usize) -> Truncator {
+    pub fn new(body_bytes_max: usize) -> Truncator {
         Truncator { body_bytes_max, header: Vec::new(), keep_bytes: 0, skip_bytes: 0 }
     }
 
     /// Takes the next part of the stream, and returns what remains of it.
-    pub(super) fn filter(&mut self, mut input: &[u8]) -> Vec<u8> {
+    pub fn filter(&mut self, mut input: &[u8]) -> Vec<u8> {
         let mut output = Vec::with_capacity(input.len());
         while let Some((&byte, rest)) = input.split_first() {
             if self.keep_bytes > 0 {

@@ -38,7 +38,7 @@ use smol::LocalExecutor;
 pub(crate) use self::numbers::{LineNumbers, find_line};
 pub use self::pins::PinBackend;
 pub use self::remote::RemoteBoard;
-use self::session::PigpioServer;
+pub use self::session::PigpioServer;
 
 /// The maximum number of concurrent connections. Each client program opens two or three.
 const CONNECTIONS_MAX: usize = 64;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_io::{Async, Timer};
 use futures_lite::future::{or, pending, yield_now};
-use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures_lite::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use rustix::net::sockopt;
 use smol::channel::Receiver;
 use solder_device_logic::Level;
@@ -51,7 +51,7 @@ const TRIGGER_US_MAX: u32 = 100;
 type CommandResult = Result<i32, i32>;
 
 /// What all connections of a listener share.
-pub(super) struct PigpioServer {
+pub struct PigpioServer {
     pins: PinBackend,
     notifier: Notifier,
     /// The PWM ranges that clients have set, by line. All other lines use `DEFAULT_RANGE`.
@@ -90,7 +90,7 @@ impl Session {
     /// Waits until the client sends bytes, which go into `buffer`, or until a report is ready.
     async fn next_event(
         &self,
-        stream: &mut Async<TcpStream>,
+        stream: &mut (impl AsyncRead + Unpin),
         buffer: &mut [u8],
     ) -> io::Result<SessionEvent> {
         // This is cancel-safe: unread bytes stay in the socket.
@@ -109,7 +109,7 @@ impl Session {
 }
 
 impl PigpioServer {
-    pub(super) fn new(pins: PinBackend, ignores_first_off: bool) -> PigpioServer {
+    pub fn new(pins: PinBackend, ignores_first_off: bool) -> PigpioServer {
         PigpioServer {
             pins,
             notifier: Notifier::new(),
@@ -124,10 +124,16 @@ impl PigpioServer {
         or(self.notifier.run(changes), outages).await;
     }
 
-    /// Serves a connection until it ends, and then closes its notification handles.
     pub(super) async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
         configure_socket(&stream)?;
+        self.serve_stream(stream).await
+    }
 
+    /// Serves a connection until it ends, and then closes its notification handles.
+    pub async fn serve_stream(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+    ) -> io::Result<()> {
         let mut session = Session::default();
         let result = self.serve_requests(stream, &mut session).await;
 
@@ -139,7 +145,7 @@ impl PigpioServer {
 
     async fn serve_requests(
         &self,
-        mut stream: Async<TcpStream>,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
         session: &mut Session,
     ) -> io::Result<()> {
         let mut head = [0; REQUEST_BYTES];

@@ -41,6 +41,7 @@ use solder_cluster::member::Cluster;
 use self::agent::AgentQuery;
 pub use self::blocking::Cache;
 pub use self::error::ConsulError;
+pub use self::filter::{Filter, FilterError};
 pub use self::output::{Body, Outcome, Response};
 use self::parameters::{Parameters, Selection};
 use self::request::Call;

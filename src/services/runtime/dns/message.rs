@@ -43,13 +43,13 @@ const SRV_STANDBY_PRIORITY: u16 = 2;
 type Buffer = StaticCompressor<Vec<u8>>;
 
 #[derive(Clone, Copy)]
-pub(super) enum Transport {
+pub enum Transport {
     Udp,
     Tcp,
 }
 
 /// A valid query for a name in the zone `solder.internal`.
-pub(super) struct Query<'a> {
+pub struct Query<'a> {
     message: &'a Message<[u8]>,
     question: Question<ParsedName<&'a [u8]>>,
     edns: Option<Edns>,
@@ -68,17 +68,17 @@ struct Edns {
 
 /// The result of the lookup for a query.
 #[derive(Default)]
-pub(super) struct Records {
+pub struct Records {
     /// The name exists, even if it has no record of the requested type.
-    pub(super) exists: bool,
+    pub exists: bool,
     /// The service instances, in response order.
-    pub(super) instances: Vec<Rc<Entry>>,
-    pub(super) addresses: Vec<IpAddr>,
+    pub instances: Vec<Rc<Entry>>,
+    pub addresses: Vec<IpAddr>,
 }
 
 /// Parses a query. If the query is rejected, the error is the response to send. An empty error
 /// means to send nothing.
-pub(super) fn parse_query(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
+pub fn parse_query(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
     // A response needs the query's ID, so ignore a packet without a complete header.
     let message = Message::from_slice(bytes).map_err(|_| Vec::new())?;
     let is_response = message.header().qr();
@@ -184,14 +184,14 @@ impl Query<'_> {
 
     /// Builds a SERVFAIL response for a failed lookup. The name may still exist, so clients retry
     /// or ask elsewhere.
-    pub(super) fn server_failure(&self) -> Vec<u8> {
+    pub fn server_failure(&self) -> Vec<u8> {
         let response = start_response(self.message, Rcode::SERVFAIL);
         finish(response.additional(), self.edns, OptRcode::SERVFAIL)
     }
 
     /// Builds the response. It includes the records that fit,
     /// and sets the truncation flag if some are missing, so that a UDP client retries over TCP.
-    pub(super) fn response(&self, records: &Records, transport: Transport) -> Vec<u8> {
+    pub fn response(&self, records: &Records, transport: Transport) -> Vec<u8> {
         let code = if records.exists { Rcode::NOERROR } else { Rcode::NXDOMAIN };
         let mut answer = start_response(self.message, code);
         answer.header_mut().set_aa(true);

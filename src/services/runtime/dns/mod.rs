@@ -19,6 +19,7 @@ mod question;
 mod serve;
 mod sockets;
 
+pub use self::message::{Query, Records, Transport, parse_query};
 pub use self::serve::serve;
 pub use self::sockets::{DnsBindError, DnsSockets, bind};
 use crate::{Entry, dns_label};

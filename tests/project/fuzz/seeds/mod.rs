@@ -4,6 +4,7 @@
 //! To write the files, run `UPDATE_GOLDENFILES=1 cargo test --test integration fuzz::seeds`.
 //! The variable is the one that updates the expected output of other tests. Here, it only writes.
 
+mod network;
 mod peer;
 mod protobuf;
 mod raft;
@@ -29,7 +30,7 @@ impl Seed {
 #[test]
 fn every_generated_seed_is_in_the_corpus() {
     let should_write = env::var("UPDATE_GOLDENFILES").as_deref() == Ok("1");
-    let seeds = [store::seeds(), peer::seeds(), raft::seeds(), protobuf::seeds()];
+    let seeds = [store::seeds(), peer::seeds(), raft::seeds(), protobuf::seeds(), network::seeds()];
 
     for seed in seeds.iter().flatten() {
         let path = repo_path("fuzz/corpus").join(&seed.path);

@@ -31,7 +31,7 @@ pub enum FilterError {
 
 /// Expressions that must all be true. The default filter accepts every row.
 #[derive(Default, Hash)]
-pub(super) struct Filter(Vec<Expression>);
+pub struct Filter(Vec<Expression>);
 
 #[derive(Hash)]
 enum Expression {
@@ -57,7 +57,7 @@ enum Operator {
 }
 
 impl Filter {
-    pub(super) fn add(&mut self, text: &str) -> Result<(), FilterError> {
+    pub fn add(&mut self, text: &str) -> Result<(), FilterError> {
         self.0.push(parser::parse(text)?);
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Filter {
     }
 
     /// Checks that the filter can be applied to rows like `example`.
-    pub(super) fn validate(&self, example: &[u8]) -> Result<(), FilterError> {
+    pub fn validate(&self, example: &[u8]) -> Result<(), FilterError> {
         let example = decode(example);
         let mut pending: Vec<&Expression> = self.0.iter().collect();
         let mut tests = 0;
@@ -86,7 +86,7 @@ impl Filter {
         if tests > TESTS_MAX { Err(FilterError::TooComplex) } else { Ok(()) }
     }
 
-    pub(super) fn accepts(&self, row: &[u8]) -> bool {
+    pub fn accepts(&self, row: &[u8]) -> bool {
         if self.is_empty() {
             return true;
         }
