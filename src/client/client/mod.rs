@@ -57,7 +57,6 @@ mod retry;
 pub(crate) mod services;
 mod shared_watch;
 mod stream;
-mod tls_stream;
 pub(crate) mod trace;
 mod transaction;
 mod transport;

@@ -7,14 +7,14 @@ use std::task::{Context, Waker};
 use std::{fmt, io};
 
 use futures_lite::{AsyncRead, AsyncWrite};
+use futures_rustls::TlsConnector;
+use futures_rustls::client::TlsStream;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, OtherError};
 use solder_common::secret::Secret;
 use solder_common::tls::{ClientCertificate, Trust, UnknownBoard};
-
-use super::tls_stream::TlsStream;
 
 /// Why a connection to a server of another cluster fails.
 pub(super) const ANOTHER_CA: &str = "the server's certificate is from another CA, so this is a \
@@ -87,7 +87,7 @@ impl Transport {
         let host = host.split('%').next().unwrap_or_default();
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
 
-        let handshake = TlsStream::connect(socket, security.config.clone(), name);
+        let handshake = TlsConnector::from(security.config.clone()).connect(name, socket);
         let stream = handshake.await.map_err(explain_tls_error)?;
         Ok(Transport::Tls(Box::new(stream)))
     }
@@ -96,7 +96,8 @@ impl Transport {
     pub(super) fn peer_certificates(&self) -> Vec<Vec<u8>> {
         let Transport::Tls(stream) = self else { return Vec::new() };
 
-        stream.peer_certificates().iter().map(|der| der.to_vec()).collect()
+        let (_socket, session) = stream.get_ref();
+        session.peer_certificates().unwrap_or_default().iter().map(|der| der.to_vec()).collect()
     }
 
     /// Returns true if no data is waiting and the server has not closed the connection. With TLS, a
@@ -143,4 +144,108 @@ fn explain_tls_error(error: io::Error) -> io::Error {
     };
 
     io::Error::new(error.kind(), explanation)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{ErrorKind, Read as _, Write as _};
+    use std::os::unix::net::UnixStream;
+    use std::thread;
+
+    use async_io::{Async, block_on};
+    use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
+    use rustls::{ServerConfig, ServerConnection, StreamOwned};
+
+    use super::*;
+
+    type Server = StreamOwned<ServerConnection, UnixStream>;
+
+    /// Connects to a server that runs `serve` on another thread.
+    fn connect<T: Send + 'static>(
+        trust: Trust,
+        serve: impl FnOnce(Server) -> T + Send + 'static,
+    ) -> (io::Result<Transport>, thread::JoinHandle<T>) {
+        let identity = rcgen::generate_simple_self_signed(["board".to_owned()]).unwrap();
+        let key = identity.signing_key.serialize_der().try_into().unwrap();
+        let builder =
+            ServerConfig::builder_with_provider(solder_common::tls::crypto_provider().into());
+        let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let config = builder.with_single_cert(vec![identity.cert.der().clone()], key).unwrap();
+
+        let (near, far) = UnixStream::pair().unwrap();
+        let session = ServerConnection::new(config.into()).unwrap();
+        let server = thread::spawn(|| serve(StreamOwned::new(session, far)));
+
+        let security = Security::new(&trust, None, None).unwrap();
+        let socket = Box::new(Async::new(near).unwrap());
+        (block_on(Transport::connect_tls(socket, "board", &security)), server)
+    }
+
+    #[test]
+    fn transfers_more_than_the_buffers_hold_and_detects_truncation() {
+        for is_closed_properly in [true, false] {
+            let (transport, server) = connect(Trust::Any, move |mut server| {
+                let mut request = Vec::new();
+                server.read_to_end(&mut request).unwrap();
+                server.write_all(&request).unwrap();
+                if is_closed_properly {
+                    server.conn.send_close_notify();
+                }
+                server.flush().unwrap();
+            });
+
+            let mut transport = transport.unwrap();
+            let stream = transport.stream();
+            let request: Vec<u8> = (0..=250).cycle().take(1 << 20).collect();
+            block_on(stream.write_all(&request)).unwrap();
+            block_on(stream.close()).unwrap();
+
+            let mut response = Vec::new();
+            let error = block_on(stream.read_to_end(&mut response)).err().map(|error| error.kind());
+            assert!(response == request);
+            assert_eq!(error, (!is_closed_properly).then_some(ErrorKind::UnexpectedEof));
+            server.join().unwrap();
+        }
+    }
+
+    #[test]
+    fn both_sides_learn_why_a_handshake_failed() {
+        let (transport, server) =
+            connect(Trust::Pinned([0; 32]), |mut server| server.read(&mut [0]));
+
+        assert_eq!(transport.err().unwrap().to_string(), ANOTHER_CA);
+        let error = server.join().unwrap().unwrap_err().downcast::<rustls::Error>().unwrap();
+        assert_eq!(error, rustls::Error::AlertReceived(rustls::AlertDescription::UnknownCA));
+    }
+
+    #[test]
+    fn a_handshake_fails_if_the_server_hangs_up() {
+        let (transport, _) =
+            connect(Trust::Any, |mut server| server.conn.read_tls(&mut server.sock));
+
+        assert_eq!(transport.err().unwrap().kind(), ErrorKind::UnexpectedEof);
+    }
+
+    #[test]
+    fn only_an_open_connection_without_data_is_idle() {
+        let endings: [fn(&mut Server); 3] = [
+            |server| server.conn.writer().write_all(b"x").unwrap(),
+            |server| server.conn.send_close_notify(),
+            |server| server.sock.shutdown(std::net::Shutdown::Write).unwrap(),
+        ];
+
+        for end in endings {
+            let (transport, server) = connect(Trust::Any, |mut server| {
+                // This also sends session tickets, which are not data.
+                server.flush().unwrap();
+                server
+            });
+            let (mut transport, mut server) = (transport.unwrap(), server.join().unwrap());
+            assert!(transport.is_idle());
+
+            end(&mut server);
+            server.flush().unwrap();
+            assert!(!transport.is_idle());
+        }
+    }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use test_support::repo_path;
 
 /// Every program that uses the client has to download, build and trust these crates.
-const CLIENT_DEPENDENCIES_MAX: usize = 50;
+const CLIENT_DEPENDENCIES_MAX: usize = 85;
 
 /// Returns a line for `package`, and one for each use of a crate that it is built from.
 fn cargo_tree(package: &str, edges: &str) -> String {

@@ -13,7 +13,6 @@ mod self_signed;
 mod server;
 mod signers;
 mod system;
-mod x509;
 
 pub use solder_common::tls::*;
 
@@ -27,4 +26,3 @@ pub use self::self_signed::{SelfSignError, self_signed};
 pub use self::server::{ClientPolicy, ServerTlsSettings, server_config};
 pub use self::signers::{signing_roots, warn_about_non_signers};
 pub use self::system::system_authorities;
-pub use self::x509::{Subject, authority_key_id, subject_key_id};

@@ -9,12 +9,17 @@ use std::{fmt, fs, io};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::der::{LONG_LENGTH, SEQUENCE};
 use super::{Validity, roots};
 use crate::input::{self, TextError};
 
 /// Certificates and keys take a few KB, so a larger file must be the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The first byte of a certificate or a key in DER.
+const SEQUENCE: u8 = 0x30;
+
+/// If the first byte of a length in DER has this bit, its other bits count the bytes after it.
+const LONG_LENGTH: u8 = 0x80;
 
 /// The integer 3 in DER, which is the version of PKCS#12.
 const PKCS12_VERSION: [u8; 3] = [2, 1, 3];

@@ -2,13 +2,12 @@
 //! certificates and keys. This module opens no sockets.
 
 mod clock;
-mod der;
 mod files;
 mod handover;
 mod rule;
 mod trust;
 mod verifier;
-mod x509;
+pub mod x509;
 
 pub use self::clock::{Clock, FIXED_CLOCK, verification_time};
 pub use self::files::{TlsFileError, is_der, read_certificates, read_der_or_pem, read_private_key};
@@ -18,7 +17,7 @@ pub use self::handover::{
 pub use self::rule::{BOARD_NAME, UnknownBoard, roots, sha256};
 pub use self::trust::{ClientCertificate, Trust};
 pub use self::verifier::{ChainFilter, ServerVerifier};
-pub use self::x509::{Role, Validity, check_usable};
+pub use self::x509::{Role, Subject, Validity, authority_key_id, check_usable, subject_key_id};
 
 /// The cryptography of all connections. rustls has deprecated this provider, because it has no
 /// post-quantum algorithms. Its replacement, aws-lc-rs, needs about 0.8 MB more memory.

@@ -1,27 +1,25 @@
-//! Reads the validity and the purposes of a certificate (RFC 5280), which rustls does not expose.
+//! Reads the fields of certificates (RFC 5280), keys and revocation lists that rustls does not
+//! expose.
 //!
-//! Parsing verifies nothing, and does not look inside the other fields. Callers must verify the
-//! certificate separately.
+//! Parsing verifies nothing. Callers must verify the certificate separately.
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::oid_registry::OID_X509_COMMON_NAME;
+use x509_parser::prelude::FromDer as _;
+use x509_parser::public_key::RSAPublicKey;
+use x509_parser::revocation_list::CertificateRevocationList;
+use x509_parser::time::ASN1Time;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::der::{BIT_STRING, BOOLEAN, INTEGER, OBJECT_ID, OCTET_STRING, Reader, SEQUENCE};
+use super::sha256;
 
-// The tags of a certificate's optional fields.
-const VERSION: u8 = 0xa0;
-const ISSUER_ID: u8 = 0x81;
-const SUBJECT_ID: u8 = 0x82;
-const EXTENSIONS: u8 = 0xa3;
-
-/// 2.5.29.37, the extension that lists the purposes.
-const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
-/// 2.5.29.37.0
-const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
-/// 1.3.6.1.5.5.7.3.1
-const SERVER_PURPOSE: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-/// 1.3.6.1.5.5.7.3.2
-const CLIENT_PURPOSE: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
+fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (_rest, certificate) = X509Certificate::from_der(der).ok()?;
+    Some(certificate)
+}
 
 /// A certificate's validity period, in seconds since 1970. Earlier times count as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +31,16 @@ pub struct Validity {
 impl Validity {
     /// Returns `None` if the bytes are not an RFC 5280 certificate.
     pub fn parse(der: &[u8]) -> Option<Validity> {
-        Some(Certificate::parse(der)?.validity)
+        Some(Validity::of(&parse_certificate(der)?))
+    }
+
+    fn of(certificate: &X509Certificate<'_>) -> Validity {
+        let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
+        let validity = certificate.validity();
+        Validity {
+            not_before_s: seconds(validity.not_before),
+            not_after_s: seconds(validity.not_after),
+        }
     }
 }
 
@@ -46,78 +53,128 @@ pub enum Role {
 
 /// Checks the expiry and the purpose of a certificate that is trusted without a CA's signature.
 pub fn check_usable(der: &[u8], role: Role, now: UnixTime) -> Result<(), CertificateError> {
-    let certificate = Certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
-    if certificate.validity.not_after_s < now.as_secs() {
+    let certificate = parse_certificate(der).ok_or(CertificateError::BadEncoding)?;
+    if Validity::of(&certificate).not_after_s < now.as_secs() {
         return Err(CertificateError::Expired);
     }
 
-    let suits_role = certificate.suits(role).ok_or(CertificateError::BadEncoding)?;
-    if suits_role { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
+    // A certificate without a list of purposes suits every role.
+    let purposes = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
+    let Some(purposes) = purposes.map(|extension| extension.value) else { return Ok(()) };
+
+    let is_listed = match role {
+        Role::Client => purposes.client_auth,
+        Role::Server => purposes.server_auth,
+    };
+    if is_listed || purposes.any { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
 }
 
-struct Certificate<'a> {
-    validity: Validity,
-    extensions: Reader<'a>,
+/// The subject of a certificate. The caller must have verified the certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    pub common_name: String,
+    /// SHA-256 of its public key.
+    pub key_hash: [u8; 32],
 }
 
-impl Certificate<'_> {
-    fn parse(der: &[u8]) -> Option<Certificate<'_>> {
-        let mut certificate = Reader(der).enter(SEQUENCE)?;
-        let mut fields = certificate.enter(SEQUENCE)?;
-        let _algorithm = certificate.read(SEQUENCE)?;
-        let _signature = certificate.read(BIT_STRING)?;
+impl Subject {
+    /// Returns `None` if there is no common name. If there are several, the last one is used, as in
+    /// Go.
+    pub fn parse(der: &[u8]) -> Option<Subject> {
+        let certificate = parse_certificate(der)?;
 
-        fields.skip(VERSION);
-        let _serial_number = fields.read(INTEGER)?;
-        let _algorithm = fields.read(SEQUENCE)?;
-        let _issuer = fields.read(SEQUENCE)?;
-        let mut times = fields.enter(SEQUENCE)?;
-        let _subject = fields.read(SEQUENCE)?;
-        let _public_key = fields.read(SEQUENCE)?;
-        fields.skip(ISSUER_ID);
-        fields.skip(SUBJECT_ID);
-        let mut wrapper = fields.enter(EXTENSIONS).unwrap_or(Reader(&[SEQUENCE, 0]));
-        let extensions = wrapper.enter(SEQUENCE)?;
-
-        // Whatever is left over could be extensions that restrict the certificate.
-        if !fields.is_empty() || !wrapper.is_empty() {
+        // Only the first attribute of a multi-valued name component, such as `O=a+CN=b`, counts.
+        let attribute = certificate
+            .subject()
+            .iter_rdn()
+            .filter_map(|component| component.iter().next())
+            .filter(|attribute| *attribute.attr_type() == OID_X509_COMMON_NAME)
+            .last()?;
+        let common_name = str::from_utf8(attribute.attr_value().data).ok()?;
+        if common_name.is_empty() {
             return None;
         }
 
-        let validity =
-            Validity { not_before_s: times.read_time()?, not_after_s: times.read_time()? };
-        Some(Certificate { validity, extensions })
+        let key_hash = sha256(certificate.public_key().raw);
+        Some(Subject { common_name: common_name.to_owned(), key_hash })
+    }
+}
+
+/// The identifier of the key that a certificate is for.
+pub fn subject_key_id(der: &[u8]) -> Option<&[u8]> {
+    for extension in parse_certificate(der)?.extensions() {
+        if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+            return Some(id.0);
+        }
+    }
+    None
+}
+
+/// The identifier of the key that has signed a certificate.
+pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
+    for extension in parse_certificate(der)?.extensions() {
+        if let ParsedExtension::AuthorityKeyIdentifier(authority) = extension.parsed_extension() {
+            return authority.key_identifier.as_ref().map(|id| id.0);
+        }
+    }
+    None
+}
+
+/// Returns false if the certificate is known not to be a CA's. X.509 v1 and some home-made CAs have
+/// no basic constraints, so the other extensions decide for them.
+pub fn may_sign_certificates(der: &[u8]) -> bool {
+    let Some(certificate) = parse_certificate(der) else { return true };
+
+    if let Ok(Some(constraints)) = certificate.basic_constraints() {
+        return constraints.value.ca;
+    }
+    if let Ok(Some(usage)) = certificate.key_usage() {
+        return usage.value.key_cert_sign();
     }
 
-    /// A certificate without a list of purposes suits every role. Returns `None` if an extension is
-    /// malformed, or if there are several lists.
-    fn suits(mut self, role: Role) -> Option<bool> {
-        let mut list = None;
-        while !self.extensions.is_empty() {
-            let mut extension = self.extensions.enter(SEQUENCE)?;
-            let id = extension.read(OBJECT_ID)?;
-            extension.skip(BOOLEAN);
-            let value = extension.enter(OCTET_STRING)?;
+    // Host names and purposes are typical of a client's or a server's certificate.
+    matches!(certificate.subject_alternative_name(), Ok(None))
+        && matches!(certificate.extended_key_usage(), Ok(None))
+}
 
-            let is_duplicate = id == EXTENDED_KEY_USAGE && list.replace(value).is_some();
-            if is_duplicate || !extension.is_empty() {
-                return None;
-            }
-        }
+/// A certificate's serial number: big-endian, without leading zeros.
+#[derive(PartialEq, Eq)]
+pub struct SerialNumber(Vec<u8>);
 
-        let Some(mut list) = list else { return Some(true) };
-        let wanted = match role {
-            Role::Client => CLIENT_PURPOSE,
-            Role::Server => SERVER_PURPOSE,
-        };
-
-        let mut purposes = list.enter(SEQUENCE)?;
-        let mut is_listed = false;
-        while !purposes.is_empty() {
-            is_listed |= [wanted, ANY_PURPOSE].contains(&purposes.read(OBJECT_ID)?);
-        }
-        Some(is_listed)
+impl SerialNumber {
+    fn new(bytes: &[u8]) -> SerialNumber {
+        let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
+        SerialNumber(bytes[zeros..].to_vec())
     }
+}
+
+pub fn serial_number(der: &[u8]) -> Option<SerialNumber> {
+    Some(SerialNumber::new(parse_certificate(der)?.raw_serial()))
+}
+
+/// Returns the entries of a revocation list, or `None` if the bytes are not exactly one list.
+pub fn revoked_serials(der: &[u8]) -> Option<Vec<SerialNumber>> {
+    let Ok(([], list)) = CertificateRevocationList::from_der(der) else { return None };
+    let entries = list.iter_revoked_certificates();
+    Some(entries.map(|entry| SerialNumber::new(entry.raw_serial())).collect())
+}
+
+/// Returns a public key in the form that `ring` uses. `der` is an RSA key in PKCS #1, a
+/// certificate, or a SubjectPublicKeyInfo.
+pub fn public_key(der: &[u8]) -> Option<Vec<u8>> {
+    if RSAPublicKey::from_der(der).is_ok() {
+        return Some(der.to_vec());
+    }
+
+    let info = match parse_certificate(der) {
+        Some(certificate) => certificate.tbs_certificate.subject_pki,
+        None => SubjectPublicKeyInfo::from_der(der).ok()?.1,
+    };
+    let key = info.subject_public_key;
+    if key.unused_bits != 0 {
+        return None;
+    }
+    Some(key.data.into_owned())
 }
 
 #[cfg(test)]
@@ -125,9 +182,8 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    use rcgen::CustomExtension;
     use rcgen::ExtendedKeyUsagePurpose::{Any, ClientAuth, CodeSigning, ServerAuth};
-    use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
+    use rcgen::{CustomExtension, ExtendedKeyUsagePurpose};
 
     use super::*;
     use crate::tls::read_certificates;
@@ -135,105 +191,54 @@ mod tests {
     /// A time in 2030.
     const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_900_000_000));
 
-    /// The validity, and whether a client and a server may use the certificate.
-    type Verdict = (Validity, [Result<(), CertificateError>; 2]);
+    const SEQUENCE: u8 = 0x30;
 
-    fn verdict(der: &[u8]) -> Option<Verdict> {
-        let usable = [Role::Client, Role::Server].map(|role| check_usable(der, role, NOW));
-        Some((Validity::parse(der)?, usable))
-    }
-
-    fn verdict_of_x509_parser(der: &[u8]) -> Option<Verdict> {
-        let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let seconds = |time: ASN1Time| time.timestamp().max(0) as u64;
-        let validity = Validity {
-            not_before_s: seconds(certificate.validity().not_before),
-            not_after_s: seconds(certificate.validity().not_after),
-        };
-
-        let usable = match certificate.extended_key_usage() {
-            _ if validity.not_after_s < NOW.as_secs() => {
-                [const { Err(CertificateError::Expired) }; 2]
-            }
-            Err(_) => [const { Err(CertificateError::BadEncoding) }; 2],
-            Ok(None) => [Ok(()), Ok(())],
-            Ok(Some(usage)) => {
-                [usage.value.client_auth, usage.value.server_auth].map(|is_listed| {
-                    (is_listed || usage.value.any)
-                        .then_some(())
-                        .ok_or(CertificateError::InvalidPurpose)
-                })
-            }
-        };
-        Some((validity, usable))
-    }
-
-    /// Certificates with various purposes, then with an empty, a malformed and a second list of
-    /// purposes, and an expired certificate.
-    fn generated_certificates() -> Vec<Vec<u8>> {
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let generate = |purposes: &[_], raw_list: Option<&[u8]>, expiry_year| {
-            let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
-            params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
-            params.extended_key_usages = purposes.to_vec();
-            if let Some(list) = raw_list {
-                let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, 37], list.into());
-                extension.set_criticality(true);
-                params.custom_extensions.push(extension);
-            }
-            params.self_signed(&key).expect("a certificate").der().to_vec()
-        };
-
-        vec![
-            generate(&[], None, 2040),
-            generate(&[Any], None, 2040),
-            generate(&[ClientAuth], None, 2060),
-            generate(&[CodeSigning, ServerAuth], None, 2060),
-            generate(&[], Some(&[SEQUENCE, 0]), 2060),
-            generate(&[], Some(&[SEQUENCE, 1, 0]), 2060),
-            generate(&[ServerAuth], Some(&[SEQUENCE, 0]), 2060),
-            generate(&[ServerAuth], None, 2029),
-        ]
-    }
-
-    /// Compares the verdicts on a certificate, on its prefixes, and after changes to each byte.
-    fn compare_with_x509_parser(original: &[u8], flipped_bits: &[u8]) {
-        let expected = verdict_of_x509_parser(original).expect("a certificate");
-        assert_eq!(verdict(original).as_ref(), Some(&expected), "{original:02x?}");
-
-        for index in 0..original.len() {
-            assert_eq!(verdict(&original[..index]), None, "{index} bytes of {original:02x?}");
-
-            for bits in flipped_bits {
-                let mut der = original.to_vec();
-                der[index] ^= bits;
-
-                // x509-parser tolerates some wrong tags and lengths, so a rejection is always fine.
-                let Some((validity, usable)) = verdict(&der) else { continue };
-                // It also checks the fields that are skipped here. Those must not have any effect.
-                let expected = verdict_of_x509_parser(&der).unwrap_or(expected.clone());
-
-                assert_eq!(validity, expected.0, "byte {index} of {der:02x?}");
-                let is_rejected = usable == [const { Err(CertificateError::BadEncoding) }; 2];
-                assert!(is_rejected || usable == expected.1, "byte {index} of {der:02x?}");
-            }
+    /// Returns whether a client and a server may use a certificate. `raw_list` is a further list of
+    /// purposes, in DER.
+    fn usability(
+        purposes: &[ExtendedKeyUsagePurpose],
+        raw_list: Option<&[u8]>,
+        expiry_year: i32,
+    ) -> [Result<(), CertificateError>; 2] {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
+        params.extended_key_usages = purposes.to_vec();
+        if let Some(list) = raw_list {
+            let extension = CustomExtension::from_oid_content(&[2, 5, 29, 37], list.into());
+            params.custom_extensions.push(extension);
         }
+
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let certificate = params.self_signed(&key).expect("a certificate");
+        [Role::Client, Role::Server].map(|role| check_usable(certificate.der(), role, NOW))
     }
 
     #[test]
-    fn agrees_with_x509_parser_on_generated_certificates() {
-        for der in generated_certificates() {
-            compare_with_x509_parser(&der, &[1, 2, 4, 8, 0x10, 0x20, 0x40, 0x80, 0xff]);
-        }
+    fn a_list_of_purposes_must_include_the_role() {
+        const UNLISTED: Result<(), CertificateError> = Err(CertificateError::InvalidPurpose);
+
+        assert_eq!(usability(&[], None, 2040), [Ok(()), Ok(())]);
+        assert_eq!(usability(&[Any], None, 2040), [Ok(()), Ok(())]);
+        assert_eq!(usability(&[ClientAuth], None, 2060), [Ok(()), UNLISTED]);
+        assert_eq!(usability(&[CodeSigning, ServerAuth], None, 2060), [UNLISTED, Ok(())]);
+        assert_eq!(usability(&[], Some(&[SEQUENCE, 0]), 2060), [UNLISTED; 2]);
+    }
+
+    #[test]
+    fn rejects_expired_certificates_and_malformed_or_repeated_purposes() {
+        const MALFORMED: Result<(), CertificateError> = Err(CertificateError::BadEncoding);
+
+        assert_eq!(usability(&[], None, 2029), [const { Err(CertificateError::Expired) }; 2]);
+        assert_eq!(usability(&[], Some(&[SEQUENCE, 1, 0]), 2060), [MALFORMED; 2]);
+        assert_eq!(usability(&[ServerAuth], Some(&[SEQUENCE, 0]), 2060), [MALFORMED; 2]);
     }
 
     #[test]
     #[ignore = "needs ca-certificates"]
-    fn agrees_with_x509_parser_on_the_cas_of_the_system() {
+    fn reads_the_cas_of_the_system() {
         let bundle = read_certificates(Path::new("/etc/ssl/certs/ca-certificates.crt"));
-        for (index, der) in bundle.expect("the package is installed").iter().enumerate() {
-            // Changing every certificate would take minutes.
-            compare_with_x509_parser(der, if index % 16 == 0 { &[1, 0x80] } else { &[] });
+        for der in bundle.expect("the package is installed") {
+            assert!(Validity::parse(&der).is_some(), "{der:?}");
         }
     }
 
@@ -320,5 +325,46 @@ mod tests {
         }
         assert_eq!(Validity::parse(&[SEQUENCE, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
         assert_eq!(Validity::parse(&[SEQUENCE, 0x80]), None);
+    }
+
+    #[test]
+    fn reads_the_common_name_and_the_public_key() {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        params.distinguished_name.push(rcgen::DnType::OrganizationName, "house");
+        let key = rcgen::KeyPair::generate().expect("a key");
+
+        let nameless = params.self_signed(&key).expect("a certificate");
+        assert_eq!(Subject::parse(nameless.der()), None);
+
+        params.distinguished_name.push(rcgen::DnType::CommonName, "alice");
+        let named = params.self_signed(&key).expect("a certificate");
+        let info = rcgen::PublicKeyData::subject_public_key_info(&key);
+        let subject = Subject { common_name: "alice".into(), key_hash: sha256(&info) };
+        assert_eq!(Subject::parse(named.der()), Some(subject));
+        assert_eq!(public_key(&info).as_deref(), Some(rcgen::PublicKeyData::der_bytes(&key)));
+
+        assert_eq!(Subject::parse(b"x"), None);
+        assert_eq!(public_key(b""), None);
+    }
+
+    #[test]
+    fn reads_key_identifiers() {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.is_ca = rcgen::IsCa::ExplicitNoCa;
+        let key = rcgen::KeyPair::generate().expect("a key");
+
+        let without = params.self_signed(&key).expect("a certificate");
+        assert_eq!(authority_key_id(without.der()), None);
+
+        params.use_authority_key_identifier_extension = true;
+        let with = params.self_signed(&key).expect("a certificate");
+        let id = subject_key_id(with.der()).expect("a subject key identifier");
+        assert_eq!(id.len(), 20);
+        assert_eq!(authority_key_id(with.der()), Some(id));
+
+        for length in 0..with.der().len() {
+            assert_eq!(authority_key_id(&with.der()[..length]), None, "{length} bytes");
+        }
     }
 }
