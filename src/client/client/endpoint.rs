@@ -9,6 +9,7 @@ use std::{fmt, io, thread};
 
 use async_lock::Semaphore;
 use solder_common::input;
+use solder_common::input::url::{Address, UnixUrl, UrlParts, join_port};
 use solder_common::secret::SecretUrl;
 
 use super::Security;
@@ -25,7 +26,7 @@ const LOOKUPS_MAX: usize = 4;
 pub struct Endpoint {
     original: String,
     host: String,
-    port: u16,
+    explicit_port: Option<u16>,
     is_tls: bool,
     security: Option<Arc<Security>>,
     /// Fixed addresses to connect to, set by `at`. If empty, `host` is resolved.
@@ -40,7 +41,7 @@ impl PartialEq for Endpoint {
     fn eq(&self, other: &Endpoint) -> bool {
         self.original == other.original
             && self.host == other.host
-            && self.port == other.port
+            && self.explicit_port == other.explicit_port
             && self.is_tls == other.is_tls
     }
 }
@@ -54,15 +55,9 @@ impl Endpoint {
     /// A socket has the name `localhost`, and resolves to loopback with port 0.
     pub fn parse_with_unix_sockets(text: &str) -> Result<Endpoint, String> {
         let original = input::unquote(text);
-        let (scheme, rest) = original.split_once(':').unwrap_or_default();
-        let is_tls = scheme.eq_ignore_ascii_case("unixs");
-        let is_unix = is_tls || scheme.eq_ignore_ascii_case("unix");
         // `unix:2379` is a host with a port.
-        if !is_unix || rest.parse::<u16>().is_ok() {
-            return text.parse();
-        }
-
-        let path = rest.trim_prefix("//");
+        let socket = UnixUrl::parse(original).filter(|_| Address::parse(original).is_none());
+        let Some(UnixUrl { path, is_tls }) = socket else { return text.parse() };
         if path.is_empty() {
             return Err("the socket's path is missing. Example: unix:///run/solder.sock".into());
         }
@@ -70,7 +65,7 @@ impl Endpoint {
         Ok(Endpoint {
             original: original.to_owned(),
             host: "localhost".to_owned(),
-            port: DEFAULT_PORT,
+            explicit_port: None,
             is_tls,
             security: None,
             addresses: vec![(Ipv4Addr::LOCALHOST, 0).into()],
@@ -87,6 +82,16 @@ impl Endpoint {
     /// The host name or address, without brackets.
     pub fn name(&self) -> &str {
         &self.host
+    }
+
+    /// The port, unless the URL omits it.
+    #[doc(hidden)]
+    pub fn explicit_port(&self) -> Option<u16> {
+        self.explicit_port
+    }
+
+    fn port(&self) -> u16 {
+        self.explicit_port.unwrap_or(DEFAULT_PORT)
     }
 
     /// Returns true if the URL starts with `https://` or `unixs://`.
@@ -121,12 +126,7 @@ impl Endpoint {
 
     /// The value of the `Host` header.
     pub(super) fn host(&self) -> String {
-        let is_ipv6 = self.host.contains(':');
-        if is_ipv6 {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+        join_port(&self.host, self.port())
     }
 
     /// Returns the addresses to connect to. A host name is resolved on a helper thread.
@@ -135,10 +135,10 @@ impl Endpoint {
             return Ok(self.addresses.clone());
         }
         if let Ok(ip) = self.host.parse() {
-            return Ok(vec![SocketAddr::new(ip, self.port)]);
+            return Ok(vec![SocketAddr::new(ip, self.port())]);
         }
 
-        let host_and_port = (self.host.clone(), self.port);
+        let host_and_port = (self.host.clone(), self.port());
         let permit = self.lookups.acquire_arc().await;
         let (sender, receiver) = async_channel::bounded(1);
         thread::Builder::new().name("solder-lookup".to_owned()).spawn(move || {
@@ -168,10 +168,10 @@ impl FromStr for Endpoint {
             return Err(format!("{shown:?} is not an endpoint: remove the user name and password"));
         }
 
-        let (scheme, rest) = original.split_once("://").unwrap_or(("http", original));
-        let is_tls = match scheme.to_ascii_lowercase().as_str() {
-            "http" => false,
-            "https" => true,
+        let url = UrlParts::split(original);
+        let is_tls = match url.scheme.as_deref() {
+            None | Some("http") => false,
+            Some("https") => true,
             _ => {
                 return Err(format!(
                     "{shown}: unknown scheme. Use host:port, http://host:port or \
@@ -180,48 +180,24 @@ impl FromStr for Endpoint {
             }
         };
 
-        let authority = rest.trim_suffix('/');
-        let invalid =
-            || format!("{shown:?} is not an endpoint: write host:port or http://host:port");
-        let (host, port) = split_host_port(authority).ok_or_else(invalid)?;
-        if !is_valid_host(host) {
-            return Err(invalid());
-        }
+        // `2379` alone would be the address 0.0.9.75.
+        let is_empty_or_number = |host: &str| host.bytes().all(|byte| byte.is_ascii_digit());
+        let Address { host, port } = Address::parse(url.authority)
+            .filter(|address| !url.has_path() && !is_empty_or_number(address.host))
+            .ok_or_else(|| {
+                format!("{shown:?} is not an endpoint: write host:port or http://host:port")
+            })?;
 
         Ok(Endpoint {
             original: original.to_owned(),
             host: host.to_owned(),
-            port,
+            explicit_port: port,
             is_tls,
             security: None,
             addresses: Vec::new(),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             socket_path: None,
         })
-    }
-}
-
-fn is_valid_host(host: &str) -> bool {
-    // `2379` alone would be the address 0.0.9.75.
-    let is_empty_or_number = host.bytes().all(|byte| byte.is_ascii_digit());
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
-    !is_empty_or_number && host.chars().all(is_allowed)
-}
-
-/// Splits `host`, `host:port`, `[v6]` or `[v6]:port` into the host and the port.
-fn split_host_port(authority: &str) -> Option<(&str, u16)> {
-    let (host, rest) = match authority.strip_prefix('[') {
-        Some(inner) => inner.split_once(']')?,
-        None => {
-            let host_end = authority.find(':').unwrap_or(authority.len());
-            authority.split_at(host_end)
-        }
-    };
-
-    match rest.strip_prefix(':') {
-        Some(port) => Some((host, port.parse().ok()?)),
-        None if rest.is_empty() => Some((host, DEFAULT_PORT)),
-        None => None,
     }
 }
 

@@ -7,6 +7,7 @@
 //! ```
 
 use solder_base::input::Url;
+use solder_base::input::url::UnixUrl;
 use solder_base::system::ListenAddress;
 
 use crate::ListenUrl;
@@ -25,14 +26,9 @@ pub(crate) enum ClientUrl {
 
 impl ClientUrl {
     fn parse(text: &str) -> Result<ClientUrl, ValueError> {
-        let (scheme, rest) = text.split_once(':').unwrap_or_default();
-        let is_tls = match scheme.to_ascii_lowercase().as_str() {
-            "unix" => false,
-            "unixs" => true,
-            _ => return Ok(ClientUrl::Tcp(Url::parse_listen(text)?)),
+        let Some(UnixUrl { path, is_tls }) = UnixUrl::parse(text) else {
+            return Ok(ClientUrl::Tcp(Url::parse_listen(text)?));
         };
-
-        let path = rest.trim_prefix("//");
         if path.is_empty() {
             return Err(ValueError::NoSocketPath);
         }

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use solder_base::input::url::UrlParts;
 use solder_base::types::limits;
 
 use crate::client_url::{ClientUrl, client_urls, listen_urls};
@@ -124,11 +125,8 @@ fn is_valid_origin(origin: &str) -> bool {
         return true;
     }
 
-    let normalized = origin.trim_end_matches('/').to_ascii_lowercase();
-    match normalized.split_once("://") {
-        Some(("http" | "https", host)) => !host.is_empty() && !host.contains('/'),
-        _ => false,
-    }
+    let url = UrlParts::split_without_path(origin);
+    url.is_http_or_https() && !url.authority.is_empty() && !url.authority.contains('/')
 }
 
 /// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not
@@ -148,8 +146,7 @@ fn warn_about_patterns(reader: &mut SettingsReader<'_>) {
 }
 
 fn is_pattern(entry: &str) -> bool {
-    let without_scheme = entry.split_once("://").map_or(entry, |(_, rest)| rest);
-    let host = without_scheme.trim_end_matches('/');
+    let host = UrlParts::split_without_path(entry).authority;
     entry != "*" && host.contains(['*', '/'])
 }
 

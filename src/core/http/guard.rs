@@ -17,6 +17,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use solder_base::input::url::{UrlParts, split_port};
+
 const BROWSERS: [&[u8]; 2] = [b"Mozilla/", b"Opera/"];
 
 /// Programs on Windows that send a `User-Agent` like a browser's.
@@ -153,14 +155,8 @@ fn is_board_host(name: &str, board: &impl BoardIdentity) -> bool {
 
 /// The host `board` of `http://board:2379/`, of `board:2379`, and of `board` itself.
 fn host_of(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_scheme, rest)| rest);
-    let authority = rest.split_once('/').map_or(rest, |(authority, _path)| authority);
-
-    // An IPv6 address is in brackets, because it contains colons.
-    match authority.rfind(']') {
-        Some(bracket) => &authority[..=bracket],
-        None => authority.split_once(':').map_or(authority, |(host, _port)| host),
-    }
+    let (host, _port) = split_port(UrlParts::split(url).authority);
+    host
 }
 
 /// Parses an IP address literal. Host names are not resolved.

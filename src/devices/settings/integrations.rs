@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use solder_base::input;
+use solder_base::input::url::{UrlParts, split_port};
 use solder_config::{ConfigError, SettingsReader, parse_listen_address};
 use solder_device_runtime::mqtt::{Broker, Tls};
 use solder_device_runtime::pigpio::PigpioSettings;
@@ -68,8 +69,8 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
         return Ok(None);
     }
 
-    let (scheme, authority) = text.split_once("://").unwrap_or(("mqtt", &text));
-    let tls = match (scheme.to_ascii_lowercase().as_str(), ca) {
+    let url = UrlParts::split_without_path(&text);
+    let tls = match (url.scheme.as_deref().unwrap_or("mqtt"), ca) {
         ("mqtt", None) => Tls::Off,
         ("mqtt", Some(_)) => {
             return Err(reader.error("mqtt-ca", DeviceValueError::MqttCaWithoutTls));
@@ -78,31 +79,22 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, Co
         ("mqtts", Some(file)) => Tls::Ca(file),
         _ => return Err(reader.error("mqtt", DeviceValueError::InvalidMqttScheme)),
     };
-    let broker = parse_broker(authority, tls).map_err(|error| reader.error("mqtt", error))?;
+    let broker = parse_broker(&url, tls).map_err(|error| reader.error("mqtt", error))?;
 
     reader.record("mqtt", broker.url().to_string());
     Ok(Some(broker))
 }
 
-/// Parses `[USER[:PASSWORD]@]HOST[:PORT]`.
-fn parse_broker(authority: &str, tls: Tls) -> Result<Broker, DeviceValueError> {
-    let (user, address) = match authority.rsplit_once('@') {
-        Some((credentials, address)) => {
-            let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-            (Some((name.to_owned(), password.into())), address)
-        }
-        None => (None, authority),
-    };
+/// Leaves it to the resolver to judge the host, because a wrong broker must not keep the board's
+/// devices from running.
+fn parse_broker(url: &UrlParts<'_>, tls: Tls) -> Result<Broker, DeviceValueError> {
+    let user = url.login().map(|(name, password)| (name.to_owned(), password.into()));
 
-    let address = address.trim_end_matches('/');
-    let default_port = if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT };
-    let (host, port) = match address.rsplit_once(':') {
-        // A colon inside an IPv6 address does not start the port.
-        Some((host, port)) if !port.ends_with(']') => {
-            let port = port.parse().map_err(|_| DeviceValueError::InvalidMqttPort)?;
-            (host, port)
-        }
-        _ => (address, default_port),
+    let (host, port) = split_port(url.address());
+    let port = match port {
+        Some(port) => port.parse().map_err(|_| DeviceValueError::InvalidMqttPort)?,
+        None if tls == Tls::Off => MQTT_PORT,
+        None => MQTTS_PORT,
     };
 
     let host = host.trim_matches(['[', ']']).to_owned();

@@ -45,6 +45,9 @@ fn parses_the_host_port_and_tls_of_an_mqtt_url() {
         ("--mqtt mqtt://10.0.0.5", "10.0.0.5", 1883, Tls::Off),
         ("--mqtt mqtt://house:se:cr@et@broker.local:1884/", "broker.local", 1884, Tls::Off),
         ("--mqtt mqtt://[fe80::1]", "fe80::1", 1883, Tls::Off),
+        ("--mqtt mqtt://house:a/b?c#d@[fe80::1%eth0]:1884", "fe80::1%eth0", 1884, Tls::Off),
+        ("--mqtt mqtt://fd00::5:1884", "fd00::5", 1884, Tls::Off),
+        ("--mqtt küche.local:1884", "küche.local", 1884, Tls::Off),
         ("--mqtt MQTTS://house:secret@broker.local", "broker.local", 8883, Tls::SystemCas),
         (
             "--mqtt mqtts://[fe80::1]:8884 --mqtt-ca /etc/solder/broker-ca.crt",
@@ -79,6 +82,16 @@ fn the_report_hides_the_mqtt_password() {
 
     assert_contains(&report, "mqtt = \"mqtt://broker:1883\"");
     assert!(!report.contains("secret"), "{report}");
+}
+
+#[test]
+fn rejects_an_invalid_mqtt_port_without_showing_the_password() {
+    for address in ["broker:", "broker:65536", "[fd00::5]1883"] {
+        let error = error_for_flags(&format!("--mqtt mqtt://house:secret@{address}"));
+
+        assert_contains(&error, "the port is invalid");
+        assert!(!error.contains("secret"), "{error}");
+    }
 }
 
 #[test]

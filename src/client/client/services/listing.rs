@@ -39,8 +39,7 @@ pub struct ServiceInstance {
 impl ServiceInstance {
     /// Returns `HOST:PORT`, for `TcpStream::connect` or a URL. An IPv6 address has brackets.
     pub fn address(&self) -> String {
-        let ServiceInstance { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        solder_common::input::url::join_port(&self.host, self.port)
     }
 }
 

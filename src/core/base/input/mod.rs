@@ -12,12 +12,12 @@
 mod natural_order;
 mod number;
 mod path;
+mod server_url;
 mod size;
-mod url;
 
 pub use natural_order::natural_order;
 pub use number::{IntegerError, parse_bool, parse_integer, strip_hex_prefix};
 pub use path::{PathError, expand_home, home};
+pub use server_url::{Url, UrlError};
 pub use size::{SizeError, SizeStyle, format_size, parse_size};
 pub use solder_common::input::*;
-pub use url::{Url, UrlError};

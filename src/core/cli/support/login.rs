@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input::Url;
+use solder_base::input::url::{Address, split_port};
 use solder_base::secret::Secret;
 use solder_base::tls::Trust;
 use solder_base::types::{from_hex, hex};
@@ -212,7 +213,7 @@ fn boards(list: &MemberListResponse, known: &[String]) -> Vec<String> {
     for member in &list.members {
         for address in member.client_urls.iter().filter_map(|url| Url::https_host(url)) {
             if !member.name.is_empty()
-                && let Some((_, port)) = address.rsplit_once(':')
+                && let (_, Some(port)) = split_port(&address)
             {
                 let url = format!("https://{}.local:{port}", member.name);
                 guessed.extend(Url::https_host(&url));
@@ -238,8 +239,7 @@ fn has_host_name(address: &str) -> bool {
 
 /// Removes the port, and the brackets of an IPv6 address.
 fn host(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_matches(['[', ']'])
+    Address::parse(address).map_or(address, |address| address.host)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! `tokens` creates these URLs.
 
 use solder_base::input::clean_url;
+use solder_base::input::url::UrlParts;
 use solder_base::secret::{Secret, SecretUrl};
 use solder_base::types::from_hex;
 use solder_base::types::reserved::BOARD_PREFIX;
@@ -63,9 +64,13 @@ impl AccessUrl {
             return Err(AccessUrlError::HasLogin);
         }
 
-        let rest = url.strip_prefix("https://").ok_or(AccessUrlError::NotHttps)?;
-        let (location, secrets) = rest.split_once('#').ok_or(AccessUrlError::MissingFragment)?;
-        let (hosts, name) = location.split_once("/access/").ok_or(AccessUrlError::MissingPath)?;
+        let UrlParts { scheme, authority: hosts, path } = UrlParts::split(&url);
+        if scheme.as_deref() != Some("https") {
+            return Err(AccessUrlError::NotHttps);
+        }
+        let (path, secrets) = path.split_once('#').ok_or(AccessUrlError::MissingFragment)?;
+        let name = path.trim_start_matches('/').strip_prefix("access/");
+        let name = name.ok_or(AccessUrlError::MissingPath)?;
 
         let (secret, pin) = secrets.split_once('.').ok_or(AccessUrlError::IncompletePin)?;
         let secret = from_hex(secret).ok_or(AccessUrlError::IncompleteSecret)?;

@@ -3,7 +3,7 @@
 use solder_base::input::format_elapsed;
 use solder_base::types::{Command, NodeId};
 use solder_client::rpc::Condition;
-use solder_peer::{PeerReachability, PeerUrl};
+use solder_peer::PeerReachability;
 
 use super::View;
 use super::policy::alarms::WHOLE_CLUSTER;
@@ -116,13 +116,13 @@ impl View {
 pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
     let mut parts = Vec::new();
     for (url, _) in &link.attempts {
-        let address = host_and_port(url);
+        let address = url.address();
         if parts.contains(&address) {
             continue;
         }
 
         // Several URLs can have one address, for example with and without TLS.
-        let attempts = link.attempts.iter().filter(|(other, _)| host_and_port(other) == address);
+        let attempts = link.attempts.iter().filter(|(other, _)| other.address() == address);
         let mut errors: Vec<String> = attempts.filter_map(|(_, error)| error.clone()).collect();
         errors.dedup();
 
@@ -133,12 +133,6 @@ pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
     let unreachable_for = link.unreachable_for().unwrap_or_default();
     parts.push(format!("for {}", format_elapsed(unreachable_for)));
     parts.join(", ")
-}
-
-fn host_and_port(url: &PeerUrl) -> String {
-    let PeerUrl { host, port, .. } = url;
-    let is_ipv6 = host.contains(':');
-    if is_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// The name of a command in log messages.

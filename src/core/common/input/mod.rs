@@ -9,6 +9,7 @@ mod cleanup;
 mod duration;
 mod lines;
 pub mod percent;
+pub mod url;
 
 pub use bounded::{
     BoundedReader, DATA_MIB_MAX, SETTINGS_MIB_MAX, read_bounded, read_settings_file,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serializer};
 
 use super::HIDDEN;
 use super::text::hide_token_secrets;
+use crate::input;
 use crate::input::percent::decode_leniently;
 
 /// The `://` of a URL that has been percent-encoded as a whole.
@@ -105,12 +106,8 @@ pub(super) fn has_login(url: &str) -> bool {
 
 /// Splits after `://`. The first part is empty if there is no scheme.
 pub(super) fn split_scheme(url: &str) -> (&str, &str) {
-    match url.split_once("://") {
-        Some((scheme, rest)) if !scheme.contains([':', '@', '/', '?', '#']) => {
-            url.split_at(url.len() - rest.len())
-        }
-        _ => ("", url),
-    }
+    let (_, rest) = input::url::split_scheme(url);
+    url.split_at(url.len() - rest.len())
 }
 
 /// Returns the login and what follows its `@`. Users rarely percent-encode a password, so the login

@@ -47,6 +47,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use smol::LocalExecutor;
 use solder_base::input::percent::decode_path;
+use solder_base::input::url::join_port;
 use solder_base::secret::{Secret, SecretUrl};
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
@@ -109,7 +110,7 @@ impl Broker {
     /// Returns the URL without the login, for messages.
     pub fn url(&self) -> SecretUrl {
         let scheme = if self.tls == Tls::Off { "mqtt" } else { "mqtts" };
-        format!("{scheme}://{}:{}", self.host, self.port).into()
+        format!("{scheme}://{}", join_port(&self.host, self.port)).into()
     }
 
     /// Returns the credentials to try: first as written in the URL, then percent-decoded if that

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 use solder_base::input::Url;
+use solder_base::input::url::join_port;
 use solder_base::signal::Boxed;
 use solder_base::types::{Error, NodeId};
 use solder_cluster::member::MemberInfo;
@@ -81,12 +82,7 @@ impl Peer {
     }
 
     fn address(&self) -> String {
-        let Peer { node: Node { address, .. }, port, .. } = self;
-        if address.contains(':') {
-            format!("[{address}]:{port}")
-        } else {
-            format!("{address}:{port}")
-        }
+        join_port(&self.node.address, self.port)
     }
 
     fn to_member(&self) -> Value {

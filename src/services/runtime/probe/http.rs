@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use solder_base::blocking::unblock;
+use solder_base::input::url::join_port;
 use solder_base::secret::SecretUrl;
 use solder_base::system::local_server::HEALTH_CHECK_HEADER;
 use solder_base::tls::{self, Trust};
@@ -13,7 +14,6 @@ use solder_client::internal::{PlainHead, send_for_head};
 
 use super::CheckError;
 use super::consul::ConsulHttpOptions;
-use super::network::authority;
 use super::url::HttpUrl;
 use crate::ServiceValueError;
 
@@ -49,7 +49,7 @@ pub(super) async fn run(
 ) -> Result<(), CheckError> {
     let request = HttpRequest {
         label: url.without_query(),
-        default_host: authority(server_name, url.port),
+        default_host: join_port(server_name, url.port),
         url,
         method: "GET",
         headers: Vec::new(),
@@ -88,7 +88,7 @@ impl HttpRequest<'_> {
         let HttpRequest { url, method, body, .. } = self;
         let failed = |reason| CheckError::Http { url: self.label.clone(), reason };
 
-        let server = authority(self.tls_server_name.unwrap_or(&url.host), url.port);
+        let server = join_port(self.tls_server_name.unwrap_or(&url.host), url.port);
         let mut endpoint: Endpoint =
             format!("{}://{server}", url.scheme()).parse().map_err(failed)?;
         endpoint = endpoint.at(addresses);

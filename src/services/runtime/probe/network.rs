@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_io::Async;
 use solder_base::blocking::unblock;
+use solder_base::input::url::join_port;
 use solder_base::signal::within;
 
 use super::error::ConnectError;
@@ -86,7 +87,7 @@ impl NetworkCheck {
 
     fn connect_error(&self, context: &ProbeContext, source: ConnectError) -> CheckError {
         let host = self.host.as_ref().unwrap_or(&context.host);
-        CheckError::Connect { target: authority(host, self.port), source }
+        CheckError::Connect { target: join_port(host, self.port), source }
     }
 
     /// Tries the addresses in order until one accepts a connection or responds to the DNS query.
@@ -149,7 +150,7 @@ pub(super) async fn reachable_addresses(
 ) -> Result<Vec<SocketAddr>, CheckError> {
     let resolved = resolve(host, port)
         .await
-        .map_err(|source| CheckError::Resolve { target: authority(host, port), source })?;
+        .map_err(|source| CheckError::Resolve { target: join_port(host, port), source })?;
 
     let mut addresses = resolved.clone();
     addresses.retain(|address| reach.allows(address));
@@ -170,9 +171,4 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
 
     let host_and_port = (host.to_owned(), port);
     Ok(unblock(move || host_and_port.to_socket_addrs()).await?.collect())
-}
-
-/// Returns `HOST:PORT`, with an IPv6 address in brackets.
-pub(super) fn authority(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -135,8 +135,8 @@ fn parse_tcp(target: &str) -> Option<NetworkCheck> {
     }
 
     let endpoint: Endpoint = target.parse().ok()?;
-    let (_, port) = target.rsplit_once(':')?;
-    Some(tcp(endpoint.name(), parse_port(port).ok()?))
+    let port = endpoint.explicit_port().filter(|&port| port > 0)?;
+    Some(tcp(endpoint.name(), port))
 }
 
 /// Returns true for a name such as `nas.lan`, but not for a mistyped address such as `10.0.0.300`.

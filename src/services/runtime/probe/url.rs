@@ -1,10 +1,10 @@
 //! The URL of an HTTP check, and where a redirect leads from it.
 
 use solder_base::input::percent_encode;
+use solder_base::input::url::{UrlParts, join_port};
 use solder_base::secret::SecretUrl;
 use solder_client::client::Endpoint;
 
-use super::network::authority;
 use crate::ServiceValueError;
 use crate::definition::parse_port;
 
@@ -27,17 +27,18 @@ pub(super) struct HttpUrl {
 impl HttpUrl {
     /// The default scheme is `http`, and the default port is that of the scheme.
     pub(super) fn parse(url: &str) -> Result<HttpUrl, ServiceValueError> {
-        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let endpoint: Endpoint = format!("{scheme}://{authority}")
+        let UrlParts { scheme, authority, path } = UrlParts::split(url);
+        let scheme = scheme.as_deref().unwrap_or("http");
+        // A `#` here may be part of a password, whose start must not be published as the host.
+        let fragment = if path.starts_with('#') { path } else { "" };
+        let endpoint: Endpoint = format!("{scheme}://{authority}{fragment}")
             .parse()
             .map_err(|reason| ServiceValueError::InvalidEndpoint { reason })?;
         let is_tls = endpoint.is_tls();
 
-        // A colon before `]` belongs to an IPv6 address, as in `[::1]`.
-        let port = match authority.rsplit_once(':') {
-            Some((_, port)) if !port.contains(']') => parse_port(port)?,
-            _ => default_port(is_tls),
+        let port = match endpoint.explicit_port() {
+            Some(port) => parse_port(&port.to_string())?,
+            None => default_port(is_tls),
         };
 
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
@@ -61,7 +62,8 @@ impl HttpUrl {
             _ => format!("{origin}{directory}{location}"),
         };
 
-        let url = HttpUrl::parse(&absolute).ok().filter(|_| absolute.contains("://"))?;
+        let is_http = UrlParts::split(&absolute).is_http_or_https();
+        let url = HttpUrl::parse(&absolute).ok().filter(|_| is_http)?;
         let (path, query) = split_query(url.path.expose());
         Some(HttpUrl { path: (remove_dot_segments(path) + query).into(), ..url })
     }
@@ -72,12 +74,12 @@ impl HttpUrl {
 
     /// Returns `SCHEME://HOST:PORT`.
     pub(super) fn origin(&self) -> String {
-        format!("{}://{}", self.scheme(), authority(&self.host, self.port))
+        format!("{}://{}", self.scheme(), join_port(&self.host, self.port))
     }
 
     /// Returns the host, with the port unless that is the default.
     pub(super) fn host_header(&self) -> String {
-        let authority = authority(&self.host, self.port);
+        let authority = join_port(&self.host, self.port);
         let default_suffix = format!(":{}", default_port(self.is_tls));
         authority.trim_suffix(&default_suffix).to_owned()
     }

@@ -82,15 +82,14 @@ pub fn board_targets(boards: &[Board], scraper: Scraper) -> String {
         let Some(mut url) = metrics_url(board, scraper) else { continue };
         url.is_tls |= scraper == Scraper::Https;
 
-        let url = url.to_string();
-        let (scheme, address) = url.split_once("://").expect("a URL is displayed with its scheme");
+        let scheme = if url.is_tls { "https" } else { "http" };
         let labels = json!({
             "__scheme__": scheme,
             "__meta_solder_board": board.name,
             "__meta_solder_id": board.id.to_string(),
             "__meta_solder_instance": unique_name(board, boards),
         });
-        groups.push(json!({ "targets": [address], "labels": labels }));
+        groups.push(json!({ "targets": [url.address()], "labels": labels }));
     }
     Value::Array(groups).to_string()
 }

@@ -126,9 +126,8 @@ fn find_board(
     globals: &GlobalArgs,
 ) -> CliResult<Option<LocalBoard>> {
     let endpoints = globals.endpoints.iter().flat_map(|list| list.0.iter().flatten());
-    let ports = endpoints.map(ToString::to_string).filter(|endpoint| is_local_endpoint(endpoint));
-    let port =
-        ports.filter_map(|url| url.trim_end_matches('/').rsplit(':').next()?.parse().ok()).next();
+    let mut local = endpoints.filter(|endpoint| is_local_endpoint(&endpoint.to_string()));
+    let port = local.find_map(|endpoint| endpoint.explicit_port());
 
     let is_remote = || -> CliResult<bool> {
         if !globals.endpoints.is_empty() {

@@ -11,6 +11,7 @@
 
 use std::fmt::Display;
 
+use solder_base::input::url::UnixUrl;
 use solder_base::input::{Url, natural_order};
 use solder_client::client::{Client, ClientError, Endpoint};
 use solder_client::internal::ErrorKind;
@@ -126,7 +127,7 @@ fn is_relay_unsupported(error: &ClientError) -> bool {
 /// Returns a member's client URLs, except for unix sockets, which may be on another machine. Prints
 /// a warning if that excludes the member.
 fn tcp_urls(member: &Member) -> Vec<&String> {
-    let is_unix = |url: &str| url.starts_with("unix:") || url.starts_with("unixs:");
+    let is_unix = |url: &str| UnixUrl::parse(url).is_some();
     let urls: Vec<&String> = member.client_urls.iter().filter(|url| !is_unix(url)).collect();
 
     if urls.is_empty() && !member.client_urls.is_empty() {

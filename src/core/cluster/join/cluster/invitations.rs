@@ -281,8 +281,5 @@ fn bind_all(urls: &[PeerUrl]) -> Result<Vec<PeerListener>, ListenError> {
 /// Returns the `HOST:PORT` of a valid `https` peer URL.
 fn tls_host(url: &str) -> Option<String> {
     let url = PeerUrl::parse(url).ok()?;
-    if !url.is_tls {
-        return None;
-    }
-    Some(url.to_string().trim_start_matches("https://").to_owned())
+    url.is_tls.then(|| url.address())
 }

@@ -17,6 +17,7 @@
 //! As in any URL, the fragment after `#` is never sent.
 
 use solder_base::input;
+use solder_base::input::url::{UrlParts, split_port};
 use solder_base::secret::{Secret, SecretUrl};
 use solder_base::types::{Bytes, from_hex};
 use solder_client::client::Endpoint;
@@ -134,10 +135,10 @@ impl JoinUrl {
         }
 
         let (url, fragment) = text.split_once('#').unwrap_or((&text, ""));
-        let (scheme, rest) = url.split_once("://").ok_or(JoinUrlError::MissingScheme)?;
-        let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let UrlParts { scheme, authority: hosts, path } = UrlParts::split(url);
+        let path = path.trim_prefix('/');
 
-        match scheme.to_ascii_lowercase().as_str() {
+        match scheme.ok_or(JoinUrlError::MissingScheme)?.as_str() {
             "http" => parse_service(hosts, path, fragment),
             "https" => parse_members(hosts, path, fragment),
             "mdns" => parse_mdns(hosts, path, fragment),
@@ -251,9 +252,8 @@ fn split_hosts(host_list: &str) -> Result<Vec<&str>, JoinUrlError> {
 
 /// Appends `port` unless the host already has a port.
 fn with_port(host: &str, port: u16) -> String {
-    // The colons inside the brackets of an IPv6 address do not start a port.
-    let after_brackets = host.rsplit_once(']').map_or(host, |(_, rest)| rest);
-    if after_brackets.contains(':') { host.to_owned() } else { format!("{host}:{port}") }
+    let (_, explicit_port) = split_port(host);
+    if explicit_port.is_some() { host.to_owned() } else { format!("{host}:{port}") }
 }
 
 #[cfg(test)]

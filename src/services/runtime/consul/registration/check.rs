@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use solder_base::input::percent::decode_path;
+use solder_base::input::url::UrlParts;
 use solder_base::secret::Secret;
 use solder_client::client::Endpoint;
 use solder_client::rpc::base64_pieces;
@@ -93,25 +94,24 @@ fn take_interval_and_thresholds(
 /// Converts a URL that Consul accepts to one that Solder accepts. A login moves to `headers`.
 fn convert_url(url: &str, headers: &mut Headers) -> Result<String> {
     // Solder would read other text as another kind of check, such as `unit:ssh`.
-    let (scheme, rest) = url
-        .split_once("://")
-        .filter(|(scheme, _)| matches!(&*scheme.to_ascii_lowercase(), "http" | "https"))
-        .ok_or(invalid("HTTP", "an http:// or https:// URL"))?;
-    let (mut authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let url = UrlParts::split(url);
+    let Some(scheme @ ("http" | "https")) = url.scheme.as_deref() else {
+        return Err(invalid("HTTP", "an http:// or https:// URL"));
+    };
 
-    if let Some((login, host)) = authority.rsplit_once('@') {
+    if let Some((user, password)) = url.login() {
         // The rest of the password would be published as the host and path.
-        if path.contains('@') {
+        if url.path.contains('@') {
             return Err(invalid("the login in HTTP", "percent-encoded"));
         }
-        authority = host;
         if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization")) {
-            headers.push(("Authorization".to_owned(), basic_authorization(login)?));
+            headers.push(("Authorization".to_owned(), basic_authorization(user, password)?));
         }
     }
 
-    let default_host = if authority.starts_with(':') { "localhost" } else { "" };
-    let origin = format!("{scheme}://{default_host}{authority}");
+    let address = url.address();
+    let default_host = if address.starts_with(':') { "localhost" } else { "" };
+    let origin = format!("{scheme}://{default_host}{address}");
     // The error quotes nothing, because a `/` in a password makes its start look like a host.
     if origin.parse::<Endpoint>().is_err() {
         return Err(invalid(
@@ -119,11 +119,10 @@ fn convert_url(url: &str, headers: &mut Headers) -> Result<String> {
             "a URL with a valid host and port. Percent-encode any password",
         ));
     }
-    Ok(origin + &escape_url(path))
+    Ok(origin + &escape_url(url.path))
 }
 
-fn basic_authorization(login: &str) -> Result<String> {
-    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+fn basic_authorization(user: &str, password: &str) -> Result<String> {
     let decoded = decode_path(&format!("{user}:{password}"))
         .map_err(|_| invalid("the login in HTTP", "percent-encoded"))?;
 

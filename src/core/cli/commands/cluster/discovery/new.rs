@@ -2,6 +2,7 @@
 
 use clap::Args;
 use serde::Serialize;
+use solder_base::input::url::{Address, UrlParts};
 use solder_base::secret::random_secret;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
@@ -100,9 +101,10 @@ async fn external_host(url: &DiscoveryUrl, session: &Session) -> CliResult<Strin
 
 impl DiscoveryUrl {
     fn parse(body: &str) -> Option<DiscoveryUrl> {
-        let (host, token) = body.trim().strip_prefix("http://")?.split_once('/')?;
+        let url = UrlParts::split(body.trim());
+        let (host, token) = (url.authority, url.path.strip_prefix('/')?);
         let is_token = token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let is_host = host.parse::<Endpoint>().is_ok();
+        let is_host = url.scheme.as_deref() == Some("http") && host.parse::<Endpoint>().is_ok();
         (is_token && is_host)
             .then(|| DiscoveryUrl { host: host.to_owned(), token: token.to_owned() })
     }
@@ -118,7 +120,7 @@ impl DiscoveryUrl {
 
     /// Returns `host:port` with the host replaced by `address`.
     fn with_address(&self, address: std::net::IpAddr) -> String {
-        let port = self.host.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(80);
+        let port = Address::parse(&self.host).and_then(|address| address.port).unwrap_or(80);
         std::net::SocketAddr::new(address, port).to_string()
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::url::{Address, UrlParts, join_port};
 use crate::secret::SecretUrl;
 
 /// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an
@@ -18,11 +19,7 @@ pub struct Url {
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_tls { "https" } else { "http" };
-        if self.host.contains(':') {
-            write!(f, "{scheme}://[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{scheme}://{}:{}", self.host, self.port)
-        }
+        write!(f, "{scheme}://{}", self.address())
     }
 }
 
@@ -60,24 +57,28 @@ impl Url {
 
     /// Parses a URL to listen on. An empty host means all addresses.
     pub fn parse_listen(text: &str) -> Result<Url, UrlError> {
-        let (scheme, rest) = text.split_once("://").unwrap_or_default();
-        let is_tls = match scheme.to_ascii_lowercase().as_str() {
-            "http" => false,
-            "https" => true,
-            "unix" | "unixs" => return Err(UrlError::UnixSocket(text.into())),
+        let url = UrlParts::split(text);
+        let is_tls = match url.scheme.as_deref() {
+            Some("http") => false,
+            Some("https") => true,
+            Some("unix" | "unixs") => return Err(UrlError::UnixSocket(text.into())),
             _ => return Err(UrlError::UnknownScheme(text.into())),
         };
-
-        let authority = rest.trim_suffix('/');
-        if authority.contains(['/', '?', '#']) {
+        if url.has_path() {
             return Err(UrlError::HasPath(text.into()));
         }
 
-        let malformed = || UrlError::MalformedAddress(text.into());
-        let (host, port) = authority.rsplit_once(':').ok_or_else(malformed)?;
-        let host = parse_host(host).ok_or_else(malformed)?;
-        let port = parse_port(port).ok_or_else(malformed)?;
-        Ok(Url { is_tls, host: host.into(), port })
+        match Address::parse(url.authority) {
+            Some(Address { host, port: Some(port) }) if is_standard(url.authority, host) => {
+                Ok(Url { is_tls, host: host.into(), port })
+            }
+            _ => Err(UrlError::MalformedAddress(text.into())),
+        }
+    }
+
+    /// Returns `HOST:PORT`.
+    pub fn address(&self) -> String {
+        join_port(&self.host, self.port)
     }
 
     /// A URL with TLS, for an address.
@@ -106,12 +107,7 @@ impl Url {
     /// published. A member's HTTP addresses accept HTTPS too. `None` for a loopback or invalid URL.
     pub fn https_host(url: &str) -> Option<String> {
         let url = Url::parse(url).ok()?;
-        if url.is_loopback() {
-            return None;
-        }
-
-        let https_url = Url { is_tls: true, ..url }.to_string();
-        Some(https_url.trim_start_matches("https://").to_owned())
+        (!url.is_loopback()).then(|| url.address())
     }
 
     /// Returns whether the host means all addresses. Such a URL can be listened on but not
@@ -121,33 +117,12 @@ impl Url {
     }
 }
 
-/// Validates a host, and removes the brackets around an IPv6 address.
-fn parse_host(text: &str) -> Option<&str> {
-    if is_host_name(text) {
-        return Some(text);
-    }
-
-    let address = text.strip_prefix('[')?.strip_suffix(']')?;
-    if is_ipv6(address) { Some(address) } else { None }
-}
-
-fn parse_port(text: &str) -> Option<u16> {
-    // `parse` alone would accept a plus sign.
-    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    text.parse().ok()
-}
-
-/// Returns whether the host is an IPv6 address. A link-local address may name its interface:
-/// `fe80::1%eth0`.
-fn is_ipv6(host: &str) -> bool {
-    let (address, interface) = host.split_once('%').unwrap_or((host, ""));
-    address.parse::<Ipv6Addr>().is_ok() && is_host_name(interface)
-}
-
-fn is_host_name(host: &str) -> bool {
-    host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+/// Other programs read a member's URLs. So only an IPv6 address may have brackets, and the port may
+/// not have a sign.
+fn is_standard(authority: &str, host: &str) -> bool {
+    let (ip, zone) = host.split_once('%').unwrap_or((host, ""));
+    let is_ipv6 = ip.parse::<Ipv6Addr>().is_ok() && !zone.contains([':', '%']);
+    authority.starts_with('[') == is_ipv6 && !authority.contains('+')
 }
 
 #[cfg(test)]
