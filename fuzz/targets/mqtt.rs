@@ -4,15 +4,13 @@
 use std::time::Instant;
 
 use mqtt_protocol_core::mqtt::common::Cursor;
-use mqtt_protocol_core::mqtt::connection::{ConnectionOptions, Event};
+use mqtt_protocol_core::mqtt::connection::Event;
 use mqtt_protocol_core::mqtt::packet::{Packet, v3_1_1};
-use mqtt_protocol_core::mqtt::role::Client;
-use mqtt_protocol_core::mqtt::{Connection, Version};
 use solder_device_logic::controller::{NumberSpec, TopicValue};
 use solder_device_logic::{Number, NumberRange, StoredCommand};
 use solder_device_runtime::mqtt::{
     Inbox, MessageFilter, MqttInput, MqttInputKind, MqttNumber, Topic, TopicMessage, Topics,
-    Truncator,
+    Truncator, new_connection, receive_packet,
 };
 
 /// Small enough that short inputs exceed it, and large enough for a length of two bytes.
@@ -51,9 +49,7 @@ fn truncate(stream: &[u8], read_bytes: usize) -> Vec<u8> {
 
 /// Logs in as a session does, and returns the topics and payloads before the first error.
 fn receive(stream: &[u8], read_bytes: usize) -> Vec<(String, Vec<u8>)> {
-    let options = ConnectionOptions::new().maximum_packet_size_recv(2 << 20);
-    let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
-    connection.set_auto_pub_response(true);
+    let mut connection = new_connection();
     let connect = v3_1_1::Connect::builder().client_id("hall").expect("a valid ID");
     let _ = connection.checked_send(connect.clean_session(true).build().expect("a valid packet"));
 
@@ -62,7 +58,7 @@ fn receive(stream: &[u8], read_bytes: usize) -> Vec<(String, Vec<u8>)> {
         let mut cursor = Cursor::new(piece);
         while (cursor.position() as usize) < piece.len() {
             let start = cursor.position();
-            for event in connection.recv(&mut cursor) {
+            for event in receive_packet(&mut connection, &mut cursor) {
                 match event {
                     Event::NotifyPacketReceived(Packet::V3_1_1Publish(publish)) => {
                         let payload = publish.payload().as_slice().to_vec();

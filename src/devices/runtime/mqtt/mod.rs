@@ -31,6 +31,7 @@ mod input;
 mod lenient_json;
 mod payload;
 mod prefix_claim;
+mod protocol;
 mod publisher;
 mod reconciler;
 mod sender;
@@ -60,6 +61,7 @@ pub use self::input::{
     MessageFilter, MqttInput, MqttInputKind, MqttInputs, MqttNameError, MqttNumber, check_field,
     check_topic,
 };
+pub use self::protocol::{new_connection, receive_packet};
 use self::publisher::MqttPublisher;
 pub use self::subscriber::subscribe;
 pub use self::topics::{Topic, TopicPart, Topics};

@@ -17,19 +17,20 @@ use std::{mem, slice};
 use async_io::Async;
 use futures_lite::future::{or, yield_now};
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
+use mqtt_protocol_core::mqtt::Connection;
 use mqtt_protocol_core::mqtt::common::Cursor;
-use mqtt_protocol_core::mqtt::connection::{ConnectionOptions, Event, TimerKind};
+use mqtt_protocol_core::mqtt::connection::{Event, TimerKind};
 use mqtt_protocol_core::mqtt::packet::{
     GenericPacketTrait as _, Packet, Qos, SubEntry, SubOpts, v3_1_1,
 };
 use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, SubackReturnCode};
 use mqtt_protocol_core::mqtt::role::Client;
-use mqtt_protocol_core::mqtt::{Connection, Version};
 use solder_base::blocking::unblock;
 use solder_base::signal::{returning, sleep_until, within};
 
 use super::discovery::CONFIG_FILTER;
 use super::error::SessionError;
+use super::protocol::{new_connection, receive_packet};
 use super::reconciler::{Message, OFFLINE};
 use super::transport::{self, Transport, TransportError};
 use super::truncator::Truncator;
@@ -43,9 +44,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// ping that was answered before it. The publisher and the subscriber ping this often to know the
 /// age of messages.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The largest message that is read: the config of a board with 1000 devices.
-const MESSAGE_BYTES_MAX: u32 = 2 << 20;
 
 /// The size of one read from the socket. The protocol library joins the parts of longer packets.
 const READ_BUFFER_BYTES: usize = 4096;
@@ -119,9 +117,7 @@ impl BrokerSession {
         stream.get_ref().set_nodelay(true).map_err(SessionError::Connect)?;
         let stream = transport::maybe_tls(stream, broker).await?;
 
-        let options = ConnectionOptions::new().maximum_packet_size_recv(MESSAGE_BYTES_MAX);
-        let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
-        connection.set_auto_pub_response(true);
+        let mut connection = new_connection();
         connection.set_pingresp_recv_timeout(KEEP_ALIVE.as_millis() as u64 / 2);
 
         let mut session = BrokerSession {
@@ -408,7 +404,7 @@ impl BrokerSession {
 
         let mut cursor = Cursor::new(bytes);
         while (cursor.position() as usize) < bytes.len() {
-            let events = self.connection.recv(&mut cursor);
+            let events = receive_packet(&mut self.connection, &mut cursor);
             self.handle_events(events).await?;
         }
 
