@@ -183,7 +183,7 @@ fn board_without_a_quorum_shows_only_the_fix() {
     browser.wait_for(&format!("{NO_QUORUM} details:not([open])"));
     assert_eq!(browser.count(&format!("{NO_QUORUM} p")), 1);
 
-    // The demo's buttons would need a quorum. The offline boards have no notes about their version.
+    // The demo's buttons would need a quorum.
     assert_eq!(browser.count(".demo"), 1);
     assert_eq!(browser.count(".demo button"), 0);
     assert!(!browser.text("body").contains("version unknown"));

@@ -83,6 +83,6 @@ pub(super) async fn removal_warning(member: u64, session: &Session) -> Option<St
     };
     Some(format!(
         "Warning: {problem}\nThe board switches them to their safe level when it learns of its \
-         removal. Check them if it is offline, or older than version 0.4"
+         removal. Check them if it is offline"
     ))
 }

@@ -11,7 +11,6 @@ const CONDITION_TITLES = {
   "card-wear": "SD card wear",
   "force-new-cluster-set": "Recovery flag still set",
   "limit-broken": "Limit cannot work",
-  "limit-ignored": "Limit not enforced",
   "limit-unknown": "Limit cannot be checked",
   "not-replaced": "Board not replaced",
   "other-data-dir": "Second data directory",

@@ -75,7 +75,7 @@ const PRIORITY_TITLES = [
 ];
 
 /** The problems that the dialog already explains. */
-const EXPLAINED_CODES = ["limit-ignored", "limit-unknown", "output-blocked", "switch-alert"];
+const EXPLAINED_CODES = ["limit-unknown", "output-blocked", "switch-alert"];
 
 /**
  * @param {Control | undefined} control

@@ -4,8 +4,8 @@ import { classLabels } from "./classes.js";
 import { bidi } from "./dom.js";
 import { byText, capitalize, parseTime } from "./format.js";
 
-/** A tab can stay open across a downgrade to a server that sends no status. */
-const NO_STATUS = { headline: { text: "Reload this page to see the status", quorum: {} }, problems: [], offlineBoards: [] };
+/** The status until the first event. */
+const NO_STATUS = { headline: { text: "Connecting…", quorum: {} }, problems: [], offlineBoards: [] };
 
 export const model = {
   /** By member ID. */
@@ -33,7 +33,7 @@ export const model = {
 
 const EVENT_HANDLERS = {
   __proto__: null,
-  boards({ cluster, ids, changed, status = NO_STATUS }) {
+  boards({ cluster, ids, changed, status }) {
     model.cluster = cluster;
     model.status = status;
     for (const board of changed) model.boards.set(board.id, board);
@@ -62,11 +62,10 @@ const EVENT_HANDLERS = {
       model.services.clear();
       delete model.denied.services;
     }
-    // After a downgrade, the server sends neither an ID nor a name.
-    for (const { service, board, id = service, instance, ...shown } of items) {
+    for (const { service, board, id, instance, ...shown } of items) {
       if (!model.services.has(service)) model.services.set(service, new Map());
       const instances = model.services.get(service);
-      if (instance) instances.set(`${board}/${id}`, { name: service, names: [], ...instance, ...shown, service, board, id });
+      if (instance) instances.set(`${board}/${id}`, { ...instance, ...shown, service, board, id });
       else instances.delete(`${board}/${id}`);
       if (!instances.size) model.services.delete(service);
     }

@@ -1,10 +1,11 @@
 //! Rejects a write that would give a board more than [`BOARD_RULES_MAX`] rules. Wires and schedules
 //! count as rules. Limits do not count, and rules that are already stored always run.
 //!
-//! The state machine must not make this check, because older members apply such a write. So each
-//! member checks its own clients. Counting reads all keys of a board, so one count gives the member
-//! an *allowance* of further rules that it accepts without counting. Members that take writes at
-//! the same time can exceed the limit by one allowance or one transaction each.
+//! The state machine must not make this check, because a committed write must have the same
+//! result on every member and in every replay. So each member checks its own clients. Counting
+//! reads all keys of a board, so one count gives the member an *allowance* of further rules that it
+//! accepts without counting. Members that take writes at the same time can exceed the limit by one
+//! allowance or one transaction each.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -119,7 +119,7 @@ pub(super) async fn check_and_propose(
     let writes = DeviceWrites::of(&write);
 
     // The limit would disappear with the lease, and the output would come on. The state machine
-    // must not make this check, because older members apply such a write.
+    // must not make this check, because a committed write must have the same result everywhere.
     if writes.has_leased_limit {
         let reason = "a limit cannot have a lease, because it must not expire. Write the key \
                       without a lease or TTL";

@@ -8,10 +8,9 @@ use serde::{Deserialize, Serialize, Serializer};
 use solder_base::input;
 use solder_base::logging::{format_local, format_utc};
 use solder_cli::{Format, Output, Report, Session};
-use solder_client::internal::ErrorKind;
 use solder_device_logic::{DeviceKind, DeviceState};
 use solder_device_runtime::OnTime;
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_process::{CliError, CliResult};
 
 use super::list::{LOCAL_TIME_FORMAT, describe_cause};
 use super::{lookup, requests, since};
@@ -180,21 +179,18 @@ pub(super) async fn run(name: &str, since: Option<&str>, session: &Session) -> C
     let is_output = state.as_ref().is_some_and(|state| state.kind == DeviceKind::Output);
     let rounding = state.filter(|_| io::stdout().is_terminal());
 
-    let HistoryResponse { mut measured, running, mut events, on_time } =
+    let HistoryResponse { mut measured, running, events, on_time } =
         fetch(&device, since, session).await?;
     measured.extend(running);
 
     let mut total = None;
     if let Some(since) = since {
-        // A board with version 0.5 sends all entries.
-        measured.retain(|(time, ..)| time.0 >= since.0);
-        events.retain(|event| event.time.0 >= since.0);
         total = on_time.filter(|_| is_output).map(|OnTime { on_s, unknown_s }| Total {
             since,
             on_seconds: on_s,
             unknown_seconds: unknown_s,
         });
-        let hint = "Note: there is no total, because the board needs an upgrade or has no clock.";
+        let hint = "Note: there is no total, because the board has no clock.";
         session.hint_if(is_output && total.is_none(), hint);
     }
 
@@ -227,12 +223,7 @@ async fn fetch(
         path += &format!("&since={since_s}");
     }
 
-    match session.client.request_text("GET", &path).await {
-        Ok(body) => Ok(serde_json::from_str(&body)?),
-        Err(error) if error.kind() == ErrorKind::HttpStatus(404) => {
-            Err(CliError::other("the server's version of Solder has no device history")
-                .with_code(ErrorCode::Unsupported))
-        }
-        Err(error) => Err(CliError::web_ui_request(&error)),
-    }
+    let response = session.client.request_text("GET", &path).await;
+    let body = response.map_err(|error| CliError::web_ui_request(&error))?;
+    Ok(serde_json::from_str(&body)?)
 }

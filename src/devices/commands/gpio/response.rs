@@ -42,8 +42,7 @@ impl CommandResponse {
         let state = json["state"].as_str().unwrap_or_default().to_owned();
 
         CommandResponse {
-            // Version 0.4 reports a waiting command only in the state.
-            pending: json["pending"].as_bool().unwrap_or_else(|| state.contains(" once ")),
+            pending: json["pending"] == true,
             unit: json["unit"].as_str().map(str::to_owned),
             pulsed: json["pulsed"] == true,
             shared: json["shared"] != false,
@@ -66,11 +65,7 @@ impl CommandResponse {
         };
 
         let held = self.row(Priority::Override).filter(|held| !held.end().is_empty())?;
-        if held.then.is_empty() {
-            // A board with version 0.4 does not say that an output without rules stays off.
-            return self.row(Priority::Rules).is_none().then_some(PriorityRow::STAYS_OFF);
-        }
-        Some(&held.then)
+        Some(held.then.as_str()).filter(|then| !then.is_empty())
     }
 
     fn row(&self, priority: Priority) -> Option<&PriorityRow> {

@@ -40,7 +40,7 @@ pub(super) use self::read::{
     Entry, LineIndex, ParseError, ParsedFile, SizeLimit, clean, decode, parse,
 };
 
-/// The format that is written. Raise it for any change that older versions would misread.
+/// The format that is written. Raise it for any change that a reader of this format would misread.
 const FORMAT: u32 = 1;
 
 pub(super) struct ExportFile {
