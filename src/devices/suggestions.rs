@@ -15,6 +15,6 @@ pub(crate) fn command_for(output: &DeviceName, part: &KeyPart) -> String {
     match part {
         KeyPart::Rule(name) => format!("solder gpio rule {output} {}", quote(name)),
         KeyPart::Wire(input) => format!("solder gpio wire {} {output}", quote(input)),
-        _ => format!("solder gpio schedule {output}"),
+        _ => format!("solder gpio wire schedule {output}"),
     }
 }

@@ -10,7 +10,6 @@
 //!   deleted    /page/gone                 deleted keys whose values may still be in the history
 //!   failover   /page/onward, /page/keep   one-time codes for failing over to another board
 //!   devices    /page/device               switches an output, and waits for its board to confirm
-//!              /page/automation           validates an automation before its key is written
 //!              /page/rule                adds, edits, pauses or removes a rule or a limit
 //!   services   /page/checks               the checks of one instance
 //!              /page/services/web/drain   like `/services/web/drain`, and likewise `undrain`
@@ -180,7 +179,6 @@ async fn handle_post(
         #[cfg(feature = "gpio")]
         "/device" => devices::post_command(api, caller, exchange).await,
         #[cfg(feature = "gpio")]
-        "/automation" => devices::check_automation(api, caller, exchange).await,
         #[cfg(feature = "gpio")]
         "/rule" => Box::pin(devices::post_edit(api, caller, exchange)).await,
         _ => Ok(text::not_found(exchange).await?),

@@ -1,8 +1,8 @@
-//! Tests the commands that create automations (`gpio wire` and `gpio schedule`), and the metrics
-//! and counters of devices, on the single board `hall` with simulated GPIO lines.
+//! Tests `gpio wire`, stored schedules, and the metrics and counters of devices, on the single board
+//! `hall` with simulated GPIO lines.
 //!
-//! A *wire* makes an input or a sensor switch an output. A *schedule* switches an output on during
-//! daily time *windows*. With `--while`, either applies only while a condition holds.
+//! A *wire* makes an input switch an output. With `--while`, it applies only while a condition
+//! holds. A *schedule* switches an output on during daily time *windows*.
 
 use serde_json::json;
 use test_support::server::free_address;
@@ -45,22 +45,12 @@ fn rejects_invalid_automations() {
     // `automations.golden` has the reason for each rejection, under the command's arguments.
     for args in [
         "wire hall/temp hall/lamp",
-        "wire hall/temp hall/lamp --below 20",
-        "wire hall/temp hall/lamp --above 28 --until 30",
-        "wire hall/temp hall/lamp --below 68F --until 70F",
-        "wire hall/temp hall/lamp --below 1 --above 2 --until 3",
-        "wire hall/temp hall/lamp --below 1 --until 2 --toggle",
-        "wire hall/temp hall/lamp --below 1 --until 2 --while 'hall/temp on'",
-        "wire hall/temp hall/lamp --below 1 --until 2 --while 'hall/buton on'",
-        "wire hall/button hall/lamp --below 1 --until 2",
+        "wire hall/button hall/lamp --while 'hall/temp on'",
+        "wire hall/button hall/lamp --while 'hall/buton on'",
         "wire hall/button hall/lamp --on long-press",
         "wire hall/button hall/lamp --pause",
-        "schedule hall/lamp",
-        "schedule hall/lamp --from 18:00",
-        "schedule hall/lamp --from dusk --to 23:00",
-        "schedule hall/lamp --from sunset --to 23:00",
-        "schedule hall/button --from 18:00 --to 23:00",
-        "schedule hall/lamp --resume",
+        "rule hall/lamp dusk --while 'sunset to 23:00'",
+        "wire schedule hall/lamp --resume",
     ] {
         assert_rejected(&board, args);
     }
@@ -80,11 +70,11 @@ fn accepts_automations_for_an_offline_board_with_an_old_list() {
     board.cli.ok(["put", "devices/old", &record.to_string()]);
 
     for args in [
-        "wire hall/temp old/lamp --below 1 --until 2",
+        "rule old/lamp cold --while 'hall/temp below 1 until 2'",
         "wire old/button hall/lamp --toggle --on long-press",
         "wire hall/button old/lamp --toggle --on change",
-        "schedule old/lamp --from 1 --to 2",
-        "wire old/temp hall/lamp --below 1 --until 2",
+        "rule old/lamp night --while 01:00-02:00",
+        "rule hall/lamp cold --while 'old/temp below 1 until 2'",
         "set old/lamp off --keep --when-back",
     ] {
         board.cli.ok(format!("gpio {args}"));
@@ -92,40 +82,23 @@ fn accepts_automations_for_an_offline_board_with_an_old_list() {
 }
 
 #[test]
-fn adds_pauses_and_removes_the_windows_of_a_schedule() {
+fn a_stored_schedule_is_paused_resumed_and_removed() {
     let board = start_board();
+    board.cli.ok("put devices/hall/lamp/schedule '18:00 to 23:00 on sat-sun; 11:00 to 13:00'");
+    // It is noon.
+    board.wait_for_output("gpio get hall/lamp -w json", r#""by":"schedule""#);
 
-    // It is noon, so the lamp is on while an active window includes 12:00.
-    for (flags, lamp_state) in [
-        ("--from 6pm --to 11pm --days sat,sun", "off"),
-        ("--from 11:00 --to 13:00", "on"),
-        // Adding a window again changes nothing.
-        ("--from 11:00 --to 13:00", "on"),
-        ("--pause", "off"),
-        ("--from 18:00 --to 23:00 --remove", "off"),
-        ("--resume", "on"),
-        // This window includes noon, but the button is off. The board's name ignores case.
-        ("--from 10 --to 14 --replace --while 'HALL/button on'", "off"),
-    ] {
-        golden::assert_message(flags, &board.cli.ok(format!("gpio schedule hall/lamp {flags}")));
+    for (flag, lamp_state) in [("--pause", "off"), ("--resume", "on"), ("--remove", "off")] {
+        golden::assert_message(flag, &board.cli.ok(format!("gpio wire schedule hall/lamp {flag}")));
         board.wait_for_state("hall/lamp", lamp_state);
     }
-
-    board.set_input("hall/button", "on");
-    board.wait_for_output("gpio get hall/lamp -w json", r#""by":"schedule""#);
-    // A schedule is not listed as a wire.
-    assert_eq!(board.cli.json("gpio wires"), json!([]));
-
-    // Removing the last window removes the schedule.
-    board.cli.ok("gpio schedule hall/lamp --from 10 --to 14 --remove");
-    board.wait_for_state("hall/lamp", "off");
     assert_eq!(board.cli.json("gpio automations"), json!([]));
 }
 
 #[test]
 fn metrics_include_the_states_and_values_of_devices() {
     let board = start_board();
-    board.cli.ok("gpio wire hall/temp hall/lamp --above -5 --until -6.5");
+    board.cli.ok("gpio rule hall/lamp control --while 'hall/temp above -5 until -6.5'");
     board.wait_for_state("hall/lamp", "on");
     let automations = board.cli.json("gpio automations");
     // 21.5 is above -5, so the rule wants the lamp on until the reading falls to -6.5.

@@ -66,7 +66,7 @@ fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
 
     // This rule is on from below 25 degrees until 26, and so for longer than `longest-on`. The pump
     // then stays off (is blocked) until the rule changes to off, or until the command `auto`.
-    board.cli.ok("gpio wire hall/floor hall/pump --below 25 --until 26");
+    board.cli.ok("gpio rule hall/pump control --while 'hall/floor below 25 until 26'");
     let blocked = wait_for_condition(&board, "warning", "output-blocked", "hall/pump");
     assert_contains(&blocked.to_string(), "`solder gpio set hall/pump auto`");
 
@@ -79,7 +79,7 @@ fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
 #[ignore = "slow"]
 fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
     let board = start_board();
-    board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
+    board.cli.ok("gpio rule hall/heater control --while 'hall/room below 25 until 26'");
     board.cli.ok("put devices/hall/heater/limit 'hall/floor below 28 until 30'");
 
     board.set_temperature("unreadable");
@@ -99,8 +99,8 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
 #[ignore = "slow"]
 fn overrides_and_uncombined_rules_are_notices() {
     let board = start_board();
-    board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
-    board.cli.ok("gpio wire hall/floor hall/heater --below 25 --until 26");
+    board.cli.ok("put devices/hall/heater/wire/hall/room 'below 25 until 26'");
+    board.cli.ok("put devices/hall/heater/wire/hall/floor 'below 25 until 26'");
     // `off keep` overrides the rules until the next command.
     board.cli.ok("put devices/hall/heater/set 'off keep'");
     wait_for_condition(&board, "info", "output-overridden", "hall/heater");

@@ -37,7 +37,7 @@ interval = '1s'
 ";
 
 /// The sensor reads 15, so this rule switches the heater on.
-const THERMOSTAT: &str = "gpio wire m1/temp m0/heater --below 20 --until 21";
+const THERMOSTAT: &str = "gpio rule m0/heater control --while 'm1/temp below 20 until 21'";
 
 /// etcd's error for a write to a full store.
 const NO_SPACE_ERROR: &str = "database space exceeded";

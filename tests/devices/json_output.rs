@@ -171,21 +171,21 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
     let server = start_server();
     let cli = server.cli();
 
-    let wire = cli.json("gpio wire hall/temp hall/lamp --below 20 --until 21");
-    assert_fields(&wire, &json!({"input": "hall/temp", "paused": false, "needs_combine": false}));
-    assert_fields(&wire, &cli.json("gpio wires")[0]);
+    let wire = cli.json("gpio wire hall/button hall/lamp");
+    assert_fields(&wire, &json!({"input": "hall/button", "paused": false}));
+    let mut listed = cli.json("gpio automations")[0].take();
+    // Only the list has the status that the output's board reports.
+    listed.as_object_mut().unwrap().remove("now");
+    assert_fields(&wire, &listed);
 
-    // With a second rule, the user should choose how the rules combine. The default is `latest`.
-    let schedule = cli.json("gpio schedule hall/lamp --from 18:00 --to 23:00");
-    assert_fields(&schedule, &json!({"input": "schedule", "needs_combine": true}));
-    assert_eq!(cli.json("gpio schedule hall/lamp --pause")["paused"], true);
+    cli.ok("put devices/hall/lamp/schedule '18:00 to 23:00'");
+    assert_eq!(cli.json("gpio wire schedule hall/lamp --pause")["paused"], true);
 
-    let mode = |mode: &str| json!({"output": "hall/lamp", "combine": mode});
-    assert_fields(&cli.json("gpio combine hall/lamp any"), &mode("any"));
-    assert_eq!(cli.json("gpio combine hall/lamp"), mode("any"));
-    assert_fields(&cli.json("gpio automations remove combine hall/lamp"), &mode("latest"));
+    cli.ok("put devices/hall/lamp/combine all");
+    let mode = json!({"output": "hall/lamp", "combine": "latest"});
+    assert_fields(&cli.json("gpio automations remove combine hall/lamp"), &mode);
 
-    for input in ["hall/temp", "schedule"] {
+    for input in ["hall/button", "schedule"] {
         let removed = cli.json(format!("gpio automations remove {input} hall/lamp"));
         // `does` describes the action of a rule, and is null once the rule is removed.
         assert_fields(&removed, &json!({"input": input, "does": null, "removed": true}));

@@ -13,7 +13,7 @@ use super::fixture::{
 /// Any file with a constant, positive number will do as a sensor.
 const SENSOR: &str = "[devices.temp]\nsensor = '/proc/sys/kernel/pid_max'\n";
 const HEATER: &str = "[devices.heater]\nfailsafe = 'off'\nfailsafe-after = 'never'\n";
-const THRESHOLD: &str = "gpio wire m0/temp m0/heater --above 2 --until 1";
+const RULE: &str = "gpio rule m0/heater control --while 'm0/temp above 2 until 1'";
 
 fn wait_until_heating(server: &Server) {
     server.cli().wait_for("gpio get m0/heater", |state| state == "on\n");
@@ -28,7 +28,7 @@ fn a_restart_loop_stops_switching_the_heater() {
     set_config(&mut server, &format!("{SENSOR}{HEATER}command = '$DIR/relay heater'"));
     server.start();
     server.cli().wait_for("get devices/m0/heater", |state| state.contains("off"));
-    server.cli().retry(THRESHOLD);
+    server.cli().retry(RULE);
     wait_until_heating(&server);
 
     for signal in [Signal::TERM, Signal::KILL, Signal::SEGV] {
@@ -59,7 +59,7 @@ fn a_board_that_starts_without_its_store_runs_its_rules() {
     let mut cluster =
         start_cluster(3, &format!("gpio = 'simulated'\n{SENSOR}{HEATER}line = 'GPIO5'"));
     wait_for_state(&cluster, "m0/heater", "off");
-    cluster.cli(0).retry(THRESHOLD);
+    cluster.cli(0).retry(RULE);
     let copy = cluster.server(0).data_dir().join("past/rules.json");
     wait::until("the rules are copied", || copy.exists());
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Tests the clock of schedules and the alert program under the packaged systemd units, whose sandbox forbids adjtimex.
+# Tests the clock of rules and the alert program under the packaged systemd units, whose sandbox forbids adjtimex.
 #
 # Usage: tests/system/automations.sh PACKAGE.deb
 #
 # Requires root. The machine is a container run by tests/tools/debian-host. It shares the host's clock, so the test hides the
 # host's RTC, and replaces systemd-timedated's view of the kernel.
 #
-# A schedule switches an output by the time of day. A board without an RTC (a battery-backed clock) boots with a wrong
+# A rule can switch an output by the time of day. A board without an RTC (a battery-backed clock) boots with a wrong
 # time, so Solder keeps a scheduled output off and reports `clock-not-set` until it can trust the clock. The lamp's
-# schedule covers the whole day, so the lamp is on exactly when Solder trusts the clock. The alert program is the
+# rule covers the whole day, so the lamp is on exactly when Solder trusts the clock. The alert program is the
 # `on-alert` setting, which Solder runs when such a condition starts or ends.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
@@ -74,7 +74,7 @@ restart_without_time() {
 
 lamp_is off
 # Nothing vouches for the clock yet. The lamp must stay off, and the alert program must run as the user `solder`.
-expect "the schedule switches" $porch solder gpio schedule $porch/lamp --from 00:00 --to 24:00
+expect "the rule always switches" $porch solder gpio rule $porch/lamp always --while 00:00-24:00
 soon clock-not-set $porch solder status
 lamp_is off
 soon "firing clock-not-set as solder" $porch cat /var/log/alerts

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests automations on emulated boards with a real kernel. A sensor on one board switches a GPIO line on another, while each
-# of the two loses power in turn. A schedule relies on the emulated RTC, and a counter gets pulses from a kernel GPIO line.
+# of the two loses power in turn. A time window relies on the emulated RTC, and a counter gets pulses from a kernel GPIO line.
 #
 # Usage: tests/system/thermostat.sh ARM64_BINARY
 #
@@ -9,7 +9,7 @@
 # CUTS sets the number of power cuts of each board (default: 3). The boards are run by tests/tools/board-vm.
 #
 # An automation is a rule that switches an output. A wire makes cellar's heater (GPIO6) follow hall's sensor: on below
-# 20 degrees, off at 21, and off while the sensor's board is offline. A schedule keeps cellar's lamp (GPIO7) on all day,
+# 20 degrees, off at 21, and off while the sensor's board is offline. A time window keeps cellar's lamp (GPIO7) on all day,
 # but only if Solder trusts the clock. `board-vm gpio` drives and reads the lines in a board's kernel.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
@@ -107,8 +107,8 @@ serve shed --discovery "$url"
 # Wait for three voters. The last column of `member list` says whether the member is a learner.
 soon 3 hall sh -c "solder member list | grep -c ', false'"
 soon "Sensors found on hall: lm75/temperature" shed solder gpio list
-soon "hall/temp switches" hall solder gpio wire hall/temp cellar/heater --below 20 --until 21
-on hall solder gpio schedule cellar/lamp --from 00:00 --to 24:00
+soon "switches cellar/heater" hall solder gpio rule cellar/heater warm --while 'hall/temp below 20 until 21'
+on hall solder gpio rule cellar/lamp always --while 00:00-24:00
 # The sensor starts at 19 degrees, so the heater must be on. It must go off at 22, and on again at 19.
 heater_is 1
 set_warm 1
@@ -134,7 +134,7 @@ for seed in $(seq "${CUTS:-3}"); do
     soon $((19 + 3 * is_warm)) hall solder gpio get hall/temp
     "$vm" up cellar >/dev/null
     serve cellar
-    "$vm" gpio cellar wait 7 1 --timeout 180 || fail "the schedule does not trust the RTC"
+    "$vm" gpio cellar wait 7 1 --timeout 180 || fail "the time window does not trust the RTC"
     if [ "$is_warm" = 1 ]; then
         soon "off until 20" cellar solder gpio automations
         on cellar solder get devices/cellar/heater/info | grep -q '"changes":0' || fail "the heater came on in a warm room"

@@ -87,9 +87,6 @@ fn named_rule_needs_a_valid_name_and_the_mode_any() {
     delete(&server, &lamp_key("combine"));
     add_rule(&client, "day", "kitchen/GPIO27").ok_json();
     assert_eq!(get(&server, &lamp_key("combine")).unwrap(), "any");
-
-    let mode = json!({"output": "kitchen/GPIO17", "source": "combine", "value": "all"});
-    assert_contains(client.post("/page/automation", &mode).text(), "has named rules");
 }
 
 #[test]
@@ -126,10 +123,28 @@ fn renaming_and_removing_a_rule_keep_the_mode_of_the_other_rules() {
     delete(&server, &lamp_key("combine"));
     edit(&client, "remove", &renamed, &Value::Null).ok_json();
     assert_eq!(get(&server, &lamp_key("combine")).unwrap(), "any");
+}
 
-    let mode = json!({"output": "kitchen/GPIO17", "action": "combine", "mode": "all"});
-    client.post("/page/rule", &mode).ok_json();
-    assert_eq!(get(&server, &lamp_key("combine")).unwrap(), "all");
+#[test]
+fn thresholds_schedules_and_hold_wires_can_only_be_paused_and_removed() {
+    let server = start_server();
+    let client = WebUiClient::open(&server);
+    for (suffix, value) in [
+        ("wire/kitchen/temp", "below 20 until 21"),
+        ("schedule", "01:00 to 02:00"),
+        ("wire/kitchen/GPIO27", "hold 2m"),
+    ] {
+        put(&server, &lamp_key(suffix), value);
+        let shown = listed_rule(&server, value);
+
+        let response = edit(&client, "replace", &shown, &shown["fields"]);
+        assert_contains(response.text(), "cannot be edited");
+
+        let paused = edit(&client, "pause", &shown, &Value::Null).ok_json();
+        assert_eq!(get(&server, &lamp_key(suffix)).unwrap(), format!("paused {value}"));
+        edit(&client, "remove", &paused, &Value::Null).ok_json();
+        assert_eq!(get(&server, &lamp_key(suffix)), None);
+    }
 }
 
 #[test]

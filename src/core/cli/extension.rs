@@ -132,9 +132,6 @@ pub struct Outline {
     pub common_groups: &'static [NamedList],
     /// The top-level commands to add under each heading of `solder help --all`.
     pub all_groups: &'static [NamedList],
-    /// The older forms of rules, which only `solder help --all` lists. clap's `hide` would also
-    /// remove their man pages and completions.
-    pub older_forms: &'static [&'static str],
     /// The flags that `-h` shows, for each command that has too many for one screen.
     pub everyday_flags: &'static [NamedList],
     /// Example command lines, one per line. Each appears in the help of the command that it starts
@@ -153,14 +150,13 @@ impl Outline {
         aliases: &[],
         common_groups: &[],
         all_groups: &[],
-        older_forms: &[],
         everyday_flags: &[],
         examples: "",
         tips: &[],
     };
 }
 
-/// Advice for a subcommand that users expect, but that does not exist.
+/// Advice for a subcommand or flag that users expect, but that does not exist.
 pub struct Tip {
     /// The part of the command line that was understood.
     pub group: &'static str,

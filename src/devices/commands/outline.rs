@@ -6,7 +6,7 @@ pub(super) static OUTLINE: Outline = Outline {
     in_etcdctl: &["gpio"],
     local: &["run-device", "fail-safe"],
     service_steps: &["fail-safe"],
-    reading: &["automations", "history", "why", "wires"],
+    reading: &["automations", "history", "why"],
     negative_values: &[("gpio", "set")],
     aliases: &[("gpio", "device")],
     common_groups: &[("Devices and services", &["gpio"])],
@@ -14,14 +14,11 @@ pub(super) static OUTLINE: Outline = Outline {
         ("Devices and services", &["gpio"]),
         ("Run by the systemd service", &["run-device", "fail-safe"]),
     ],
-    older_forms: &["gpio schedule", "gpio combine", "gpio wires"],
     everyday_flags: &[
         ("serve", &["gpio"]),
         ("gpio add", ADD_FLAGS),
         ("gpio edit", EDIT_FLAGS),
         ("gpio wire", WIRE_FLAGS),
-        ("gpio wires add", WIRE_FLAGS),
-        ("gpio automations add wire", WIRE_FLAGS),
     ],
     examples: include_str!("examples.txt"),
     tips: &[
@@ -34,6 +31,46 @@ pub(super) static OUTLINE: Outline = Outline {
             group: "gpio",
             unknown: &["resume", "unpause"],
             text: "to resume a rule, use 'solder gpio rule OUTPUT NAME --resume'",
+        },
+        Tip {
+            group: "gpio",
+            unknown: &["schedule"],
+            text: "use 'solder gpio rule OUTPUT NAME --while \"18:00 to 23:00\"'. A stored \
+                   schedule takes 'solder gpio wire schedule OUTPUT' with --pause, --resume or \
+                   --remove",
+        },
+        Tip {
+            group: "gpio",
+            unknown: &["combine"],
+            text: "an output is on while any rule or wire wants that. To require several \
+                   conditions, repeat --while in one 'solder gpio rule'",
+        },
+        Tip {
+            group: "gpio",
+            unknown: &["wires"],
+            text: "to list wires, use 'solder gpio automations'. To add one, use 'solder gpio \
+                   wire' or 'solder gpio rule'",
+        },
+        // `add` is taken for a board's name, so the word after it is the unknown one.
+        Tip {
+            group: "gpio automations",
+            unknown: &["wire", "schedule"],
+            text: "to add an automation, use 'solder gpio rule' or 'solder gpio wire'",
+        },
+        Tip {
+            group: "gpio wire",
+            unknown: &["--below", "--above", "--until"],
+            text: "use 'solder gpio rule OUTPUT NAME --while \"SENSOR below 20 until 21\"'",
+        },
+        Tip {
+            group: "gpio wire",
+            unknown: &["--min-on", "--min-off"],
+            text: "use 'solder gpio rule', and 'sudo solder gpio edit OUTPUT' with this flag",
+        },
+        Tip {
+            group: "gpio wire",
+            unknown: &["--hold"],
+            text: "use 'solder gpio rule OUTPUT NAME --while \"INPUT on within 2m\"'",
         },
     ],
 };
@@ -52,4 +89,4 @@ const ADD_FLAGS: &[&str] = &[
 ];
 const EDIT_FLAGS: &[&str] =
     &["unset", "line", "active-low", "bias", "failsafe", "longest-on", "min-on", "min-off"];
-const WIRE_FLAGS: &[&str] = &["toggle", "set", "on", "hold", "pause", "resume", "remove"];
+const WIRE_FLAGS: &[&str] = &["toggle", "set", "on", "invert", "pause", "resume", "remove"];

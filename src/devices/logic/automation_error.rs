@@ -2,7 +2,7 @@
 
 use solder_base::input::DurationError;
 
-use super::automation::WINDOWS_MAX;
+use super::automation::legacy::WINDOWS_MAX;
 use super::condition::CONDITIONS_MAX;
 use super::rule::NAME_CHARS_MAX;
 use super::{Bound, Gesture, TimeOfDay};
@@ -56,8 +56,8 @@ pub enum AutomationError {
 
     // Wires.
     #[error(
-        "unknown wire option {excerpt:?}: write follow, toggle, set off or hold 30s, optionally \
-         with invert, debounce 20ms or if-unknown off"
+        "unknown wire option {excerpt:?}: write follow, toggle or set off, optionally with \
+         invert, debounce 20ms or if-unknown off"
     )]
     UnknownWireOption { excerpt: String },
     #[error("{option} needs a time: write for example {option} 30s")]

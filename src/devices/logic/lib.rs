@@ -24,7 +24,8 @@
 //! - A board's *list* is its [`BoardList`], and a device's *report* is its [`Report`].
 //! - A [`Rule`] switches an output on, and a [`Limit`] keeps it off. Both are lists of conditions.
 //! - A *button* is a toggle or set [`Wire`], which sends a command for each press of its input.
-//! - Other wires, a [`Threshold`] and a *schedule* are older forms of rules.
+//! - A *follow wire* is a [`Wire`] that wants the level of its input. It counts as a rule.
+//! - So do a [`Threshold`], a *schedule* and a *hold wire*, which no command creates.
 //! - A *free line* is a GPIO line that the config does not name. A command can turn it into a
 //!   device.
 //! - An output's *safe level* is the level of its [`Failsafe`], or else "off".
@@ -35,7 +36,6 @@ mod action;
 mod automation;
 mod automation_error;
 mod calendar;
-mod combine;
 mod command;
 mod comparison;
 mod condition;
@@ -69,7 +69,6 @@ mod sun;
 mod suspicion;
 #[cfg(test)]
 mod tests;
-mod threshold;
 mod token_client;
 mod trust;
 mod unit;
@@ -77,10 +76,10 @@ mod wire;
 mod wiring;
 
 pub use self::action::{Action, ActionError, parse_level};
+pub use self::automation::legacy::{Combine, Threshold};
 pub use self::automation::{Automation, AutomationStatus, AutomationStatuses, Form};
 pub use self::automation_error::AutomationError;
 pub use self::calendar::Calendar;
-pub use self::combine::Combine;
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
 pub use self::comparison::{Bound, Comparison};
 pub use self::condition::{ConditionTimer, RuleCondition, Test};
@@ -110,7 +109,6 @@ pub use self::shared::Shared;
 pub use self::state::{DeviceState, Health, Label, PendingLevel};
 pub use self::sun::{Location, LocationError, SunEvent};
 pub use self::suspicion::{AmbiguousWindow, Suspicion};
-pub use self::threshold::Threshold;
 pub use self::token_client::{client_of_token, is_token_lease, lease_of_token, token_of_client};
 pub use self::trust::Trust;
 pub use self::unit::{OldUnits, UnitId, is_unit_replaced, remember_units, replace_units};

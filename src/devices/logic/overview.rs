@@ -124,11 +124,33 @@ impl Overview {
             Form::Wire(wire) if is_momentary && wire.if_unknown.is_some() => {
                 Err(WiringError::MomentaryWithIfUnknown(output.clone()))
             }
+            _ if self.adds_wire(output, part, automation) => self.check_combines_as_rules(output),
             _ => Ok(()),
         }
     }
 
-    /// `DependsOnMode` is the last of all checks, so it means that nothing else is wrong.
+    /// Tells whether the output gains a wire that wants a level, which a button does not.
+    pub(super) fn adds_wire(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        automation: &Automation,
+    ) -> bool {
+        let stored = self.devices.get(&output.to_string()).and_then(|state| state.key(part));
+        let is_button = |value| Automation::parse(part, value).is_ok_and(|it| it.is_button());
+        part.input().is_some()
+            && !automation.is_button()
+            && stored.map(String::as_str).is_none_or(is_button)
+    }
+
+    /// This is the last of all checks, so its error means that nothing else is wrong.
+    fn check_combines_as_rules(&self, output: &DeviceName) -> Result<(), WiringError> {
+        match self.devices.get(&output.to_string()).and_then(DeviceState::conflicting_mode) {
+            Some(mode) => Err(WiringError::DependsOnMode { output: output.clone(), mode }),
+            None => Ok(()),
+        }
+    }
+
     fn check_named_rule(
         &self,
         output: &DeviceName,
@@ -149,10 +171,7 @@ impl Overview {
         if state.key(part).is_none() && state.automation_count() >= RULES_MAX {
             return Err(WiringError::TooManyRules(output));
         }
-        match state.conflicting_mode() {
-            Some(mode) => Err(WiringError::DependsOnMode { output, mode }),
-            None => Ok(()),
-        }
+        self.check_combines_as_rules(&output)
     }
 
     /// Counts the rules, wires and schedules of a board, whether their outputs exist or not.
@@ -179,7 +198,7 @@ impl Overview {
     }
 
     /// Tells whether the transaction that stores this automation must also set the output's key
-    /// `combine` to `any`. That keeps the mode from changing when its last named rule is removed.
+    /// `combine` to `any`. Without that key, wires have `any` only while there is a named rule.
     pub(super) fn must_store_any(
         &self,
         output: &DeviceName,
@@ -191,17 +210,17 @@ impl Overview {
             return false;
         }
 
-        match (&state.combine, part.rule_name()) {
-            (Some(_), Some(_)) => state.mode() != Combine::Any,
-            (Some(_), None) => false,
-            (None, Some(_)) => state.unnamed_rule_count() > 0,
-            (None, None) => !state.rules.is_empty(),
+        let is_named = part.rule_name().is_some();
+        let needs_any = is_named || self.adds_wire(output, part, automation);
+        if state.combine.is_some() {
+            return needs_any && state.mode() != Combine::Any;
         }
+        (needs_any && state.unnamed_rule_count() > 0) || (!is_named && !state.rules.is_empty())
     }
 
-    /// Like `check_combine`, and rejects a mode that does not fit the output's rules.
+    /// Checks that the device is an output, and that an imported mode fits its rules.
     pub fn check_mode(&self, output: &DeviceName, mode: Combine) -> Result<(), WiringError> {
-        self.check_combine(output)?;
+        WiringCheck { inventory: self, output }.output_kind()?;
 
         let state = self.devices.get(&output.to_string());
         if mode != Combine::Any && state.is_some_and(|state| !state.rules.is_empty()) {
@@ -268,12 +287,6 @@ impl Overview {
         let has_unit =
             |device| self.unit(device).is_some_and(|it| UnitId::of(&it) == UnitId::of(&unit));
         comparison.references().all(has_unit).then_some(unit)
-    }
-
-    /// Checks that the device is an output.
-    pub fn check_combine(&self, output: &DeviceName) -> Result<(), WiringError> {
-        WiringCheck { inventory: self, output }.output_kind()?;
-        Ok(())
     }
 
     fn stored_automation(&self, output: &DeviceName, part: &KeyPart) -> Option<Automation> {

@@ -1,10 +1,11 @@
-//! Checks an edit of an output's rules, limit or mode, and turns it into a transaction. The CLI and
-//! the web UI make all such edits through [`Overview::plan`].
+//! Checks an edit of an output's rules or limit, and turns it into a transaction. The CLI and the
+//! web UI make all such edits through [`Overview::plan`].
 //!
 //! - The transaction fails if the key has changed since it was read, or if the output's mode is no
 //!   longer what the checks saw.
 //! - An edit that changes nothing writes nothing.
 //! - No edit of a rule changes how the output's other rules combine.
+//! - A new rule or follow wire combines with the others by `any`, or is rejected.
 //! - A rule keeps its lease, so a temporary rule stays temporary. But it loses the lease of an
 //!   access token, because it belongs to the client that wrote it last. A limit must not expire,
 //!   so it loses any lease.
@@ -55,6 +56,8 @@ pub enum EditError {
     Wiring(#[from] WiringError),
     #[error("{}", .suspicion.explain(.part))]
     Suspect { part: KeyPart, suspicion: Box<Suspicion> },
+    #[error("a combine mode cannot be changed. Use rules instead")]
+    Mode,
 }
 
 /// An edit that has passed its checks.
@@ -63,11 +66,10 @@ pub struct Plan {
     output: DeviceName,
     guards: Vec<Compare>,
     writes: Vec<TxnOp>,
-    mode: Option<Combine>,
+    /// It also stores the mode `any`, so that the rule never runs under another mode.
+    pub stores_any: bool,
     /// The stored text. `None` after a removal.
     pub value: Option<String>,
-    /// The rule competes with another rule, and the user has not chosen how they combine.
-    pub needs_mode: bool,
     /// A problem that does not prevent the edit, because it is not new or may be intended.
     pub suspicion: Option<Suspicion>,
 }
@@ -78,27 +80,21 @@ impl Plan {
             output: key.output.clone(),
             guards: vec![equal(key.range(), CompareValue::Mod(key.mod_revision))],
             writes: Vec::new(),
-            mode: None,
+            stores_any: false,
             value: None,
-            needs_mode: false,
             suspicion: None,
         }
     }
 
-    /// Stores the mode in the same transaction, so that the rule never runs under another mode.
-    pub fn choose_mode(&mut self, mode: Combine) {
-        self.mode = Some(mode);
-        self.needs_mode = false;
-    }
-
     pub fn is_change(&self) -> bool {
-        self.mode.is_some() || !self.writes.is_empty()
+        self.stores_any || !self.writes.is_empty()
     }
 
     /// All of its comparisons test for equality.
     pub fn txn(&self) -> TxnRequest {
         let mode_key = self.output.key(&KeyPart::Combine);
-        let mode = self.mode.map(|mode| txn::put(mode_key, &*mode.to_string(), LeaseId::NONE));
+        let any = Combine::Any.to_string();
+        let mode = self.stores_any.then(|| txn::put(mode_key, &*any, LeaseId::NONE));
         let mut success: Vec<TxnOp> = mode.into_iter().chain(self.writes.clone()).collect();
 
         // Without a leader, the key may have been read from a stale copy. This read needs a quorum.
@@ -125,6 +121,13 @@ impl Plan {
             }));
         }
         self.value = Some(value);
+    }
+
+    /// Makes the transaction fail if the output has a wire by now. If two clients each added a
+    /// first wire, neither would store `any`.
+    fn guard_first_wire(&mut self) {
+        let wires = KeyRange::prefix(format!("{DEVICES}{}/wire/", self.output).as_bytes());
+        self.guards.push(equal(wires, CompareValue::Mod(Revision(0))));
     }
 
     /// Makes the transaction fail unless the key `combine` is as in `state`.
@@ -162,7 +165,7 @@ impl Overview {
             (Edit::Remove, _) => Ok(self.plan_removal(key)),
             (Edit::Rename { name, value }, _) => self.plan_rename(key, name, value),
             (Edit::Put(value), KeyPart::Limit) => self.plan_limit(key, &Limit::parse(value)?),
-            (Edit::Put(value), KeyPart::Combine) => self.plan_mode(key, Combine::parse(value)?),
+            (Edit::Put(_), KeyPart::Combine) => Err(EditError::Mode),
             (Edit::Put(value), part) => self.plan_automation(key, &Automation::parse(part, value)?),
         }
     }
@@ -181,7 +184,7 @@ impl Overview {
             && after.conflicting_mode().is_some()
         {
             plan.guard_mode(&after);
-            plan.choose_mode(Combine::Any);
+            plan.stores_any = true;
         }
         plan
     }
@@ -222,11 +225,14 @@ impl Overview {
         plan.suspicion = self.check_meaning(key, &value)?;
         if let Some(after) = key.state_after(Some(&value), self) {
             plan.guard_mode(&after);
-            plan.needs_mode = !automation.is_paused && after.needs_combine();
+            if after.wires.len() == 1
+                && key.value.is_none()
+                && self.adds_wire(output, part, automation)
+            {
+                plan.guard_first_wire();
+            }
         }
-        if self.must_store_any(output, part, automation) {
-            plan.choose_mode(Combine::Any);
-        }
+        plan.stores_any = self.must_store_any(output, part, automation);
         plan.put(key, value);
         Ok(plan)
     }
@@ -247,19 +253,6 @@ impl Overview {
         let mut plan = Plan::new(key);
         plan.suspicion = self.check_meaning(key, &value)?;
         plan.put(key, value);
-        Ok(plan)
-    }
-
-    fn plan_mode(&self, key: &OutputKey, mode: Combine) -> Result<Plan, EditError> {
-        self.check_mode(&key.output, mode)?;
-
-        let mut plan = Plan::new(key);
-        if mode != Combine::Any {
-            // The output must still have no named rule.
-            let rules = KeyRange::prefix(format!("{DEVICES}{}/rule/", key.output).as_bytes());
-            plan.guards.push(equal(rules, CompareValue::Mod(Revision(0))));
-        }
-        plan.put(key, mode.to_string());
         Ok(plan)
     }
 

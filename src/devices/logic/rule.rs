@@ -6,7 +6,7 @@
 //!   paused 40% if-unknown on while yard/motion on within 2m
 //! ```
 //!
-//! [`Automation::to_rule`](super::Automation::to_rule) translates the older forms into rules.
+//! [`Automation::to_rule`](super::Automation::to_rule) translates the other forms into rules.
 
 use std::fmt;
 use std::time::Duration;

@@ -56,21 +56,6 @@ impl TimeOfDay {
         };
         time.ok_or_else(|| AutomationError::InvalidTimeOfDay { excerpt: excerpt(raw) })
     }
-
-    /// Returns the time that is `duration` later, or `None` if a window cannot end that late.
-    pub fn checked_add(self, duration: Duration) -> Option<TimeOfDay> {
-        let seconds = input::ceil_seconds(duration);
-        if seconds >= DAY_S {
-            return None;
-        }
-
-        let later = |offset_s: i64| Some(offset_s + seconds).filter(|&sum| sum <= OFFSET_MAX_S);
-        match self {
-            TimeOfDay::Clock(start_s) => Some(TimeOfDay::Clock((start_s + seconds) % DAY_S)),
-            TimeOfDay::Sunrise(offset_s) => later(offset_s).map(TimeOfDay::Sunrise),
-            TimeOfDay::Sunset(offset_s) => later(offset_s).map(TimeOfDay::Sunset),
-        }
-    }
 }
 
 /// Parses `+1h`, `-30m` or the empty text into seconds. A number without a unit means minutes.

@@ -10,15 +10,17 @@ use std::time::Duration;
 use solder_base::input::write_duration;
 
 use super::{
-    Automation, Comparison, ConditionTimer, Form, IfUnknown, KeyPart, Level, Limit, Rule,
-    RuleCondition, Test, Wire,
+    Automation, Combine, Comparison, ConditionTimer, Form, IfUnknown, KeyPart, Level, Limit, Rule,
+    RuleCondition, Test, Trigger, Wire,
 };
 
 /// Describes the value of an output's key. A value that is invalid is returned as it is.
 pub fn describe_stored(part: &KeyPart, value: &str) -> String {
     let sentence = match part {
         KeyPart::Limit => Limit::parse(value).ok().map(|limit| describe_all(&limit.conditions)),
-        KeyPart::Combine => None,
+        KeyPart::Combine => {
+            Combine::parse(value).ok().map(|mode| format!("{mode}: {}", mode.meaning()))
+        }
         _ => Automation::parse(part, value).ok().map(|automation| describe(part, &automation)),
     };
     sentence.unwrap_or_else(|| value.to_owned())
@@ -26,10 +28,10 @@ pub fn describe_stored(part: &KeyPart, value: &str) -> String {
 
 fn describe(part: &KeyPart, automation: &Automation) -> String {
     let sentence = match (&automation.form, automation.to_rule(part)) {
-        (Form::Wire(wire), _) => describe_wire(wire, &automation.conditions),
-        (Form::Schedule(windows), _) => {
-            with_conditions(Test::Windows(windows.clone()).to_string(), &automation.conditions)
+        (Form::Wire(wire @ Wire { trigger: Trigger::Hold(_), .. }), Some(rule)) => {
+            describe_hold(wire, &rule)
         }
+        (Form::Wire(wire), _) => describe_wire(wire, &automation.conditions),
         (_, Some(rule)) => describe_rule(&rule),
         (_, None) => return automation.to_string(),
     };
@@ -55,6 +57,14 @@ fn describe_rule(rule: &Rule) -> String {
     }
 }
 
+fn describe_hold(wire: &Wire, rule: &Rule) -> String {
+    let sentence = describe_rule(rule);
+    if wire.debounce.is_zero() {
+        return sentence;
+    }
+    format!("{sentence}, with a debounce of {}", write_duration(wire.debounce))
+}
+
 fn describe_wire(wire: &Wire, conditions: &[RuleCondition]) -> String {
     let text = with_conditions(Wire { if_unknown: None, ..*wire }.to_string(), conditions);
     match wire.if_unknown {
@@ -74,7 +84,10 @@ fn describe_all(conditions: &[RuleCondition]) -> String {
 
 fn describe_condition(RuleCondition { test, timer }: &RuleCondition) -> String {
     let (device, state, end) = match test {
-        Test::Windows(_) => return format!("the time is {test}"),
+        Test::Windows(windows) => {
+            let windows = Vec::from_iter(windows.iter().map(ToString::to_string));
+            return format!("the time is {}", windows.join(" or "));
+        }
         Test::Level { device, is_on } => (device, Level::from(*is_on).to_string(), String::new()),
         Test::Value(comparison) => {
             let Comparison { device, is_below, start, end, unit } = &**comparison;

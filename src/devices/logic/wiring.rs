@@ -24,7 +24,7 @@ pub enum WiringError {
     #[error("{0} is not an output, so it cannot be switched")]
     NotAnOutput(DeviceName),
     #[error(
-        "{0} is a sensor, so it needs a threshold: use `solder gpio rule` with a condition such as \
+        "{0} is a sensor, so it cannot be wired: use `solder gpio rule` with a condition such as \
          '{0} below 20 until 21'"
     )]
     SensorWithoutThreshold(DeviceName),
@@ -97,8 +97,8 @@ pub enum WiringError {
     #[error("{0} would have more than {RULES_MAX} rules, the limit for one output. Remove a rule")]
     TooManyRules(DeviceName),
     #[error(
-        "{output} combines its automations with `{mode}`, but an output with named rules is on \
-         while any of them wants that. Replace its automations with rules first"
+        "{output} combines its automations with `{mode}`, but with a new rule or wire it would be \
+         on while any of them wants that. Replace its automations with rules first"
     )]
     DependsOnMode { output: DeviceName, mode: Combine },
     #[error(

@@ -14,7 +14,7 @@ pub(super) const KEYS: &[Key] = &[
         .default("10000")
         .in_profiles()
         .before("max-connections")
-        .help("Warn if this board has more rules, wires and schedules than this"),
+        .help("Warn if this board has more rules and wires than this"),
     #[cfg(feature = "gpio")]
     Key::supported("Devices", "gpio", "CHIPS").help(
         "'auto' publishes this board's GPIO lines and serves the devices in the config \
@@ -30,14 +30,14 @@ pub(super) const KEYS: &[Key] = &[
     #[cfg(feature = "gpio")]
     Key::supported("Devices", "location", "DEGREES").reloadable().help(
         "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset \
-         in schedules",
+         in time windows",
     ),
     #[cfg(feature = "gpio")]
     Key::supported("Devices", "trust-clock", "BOOL")
         .reloadable()
         .default("false")
         .switch()
-        .help("Run schedules even if neither NTP nor a real-time clock confirms the time"),
+        .help("Use time windows even if neither NTP nor a real-time clock confirms the time"),
     #[cfg(feature = "gpio")]
     Key::supported("Devices", "device-report-bytes", "BYTES").default("20971520").help(
         "Daily budget for the WAL writes of this board's devices. Above it, changes are \

@@ -78,10 +78,14 @@ function confirmRemoval(output, rule) {
 
 /**
  * An invalid limit can be replaced, because removing it first would leave the output unprotected.
+ * A threshold, a schedule and a hold wire, whose input has a timer, have no editor.
  * @param {StoredRule} rule
  */
 function editableFields({ source, fields }) {
-  return fields ?? (source === "limit" ? NEW_LIMIT : null);
+  if (!fields) return source === "limit" ? NEW_LIMIT : null;
+
+  const hasEditor = fields.base.every((gate) => gate.kind === "state" && !gate.timer);
+  return hasEditor ? fields : null;
 }
 
 /** One entry of the list. It is updated in place, so that its buttons keep the keyboard focus. */

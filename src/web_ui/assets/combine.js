@@ -1,27 +1,22 @@
-// Shows and asks how an output's rules combine.
+// Describes and removes an output's stored combine mode.
 
-import { bidi, el, mutedLine } from "./dom.js";
-import { capitalize } from "./format.js";
+import { bidi, el } from "./dom.js";
 import { openForm } from "./forms.js";
-import { apiPost } from "./server.js";
+import { sendEdit } from "./rules.js";
 
 /** @import { Device } from "./priorities.js" */
 
 const MODES = new Map([
-  ["any", "on while at least one rule wants on"],
   ["all", "on only while every rule wants on"],
   ["latest", "the rule that changed last decides"],
 ]);
 
-const LIMIT_ADVICE = "A command overrides all rules. For a safety cutoff, add a limit.";
-
 /**
- * Describes the output's mode. Returns null if there is nothing to choose.
+ * Describes the output's mode. Returns null if it is on while any rule wants that.
  * @param {Device} device
  */
 export function describeCombine({ combine, rules, progress = {} }) {
-  // Named rules allow no other mode.
-  if (rules && (combine ?? "any") === "any") return null;
+  if (combine === "any" || (rules && combine === undefined)) return null;
 
   if (combine === undefined) {
     const hasSeveralRules = Object.keys(progress).length > 1;
@@ -32,28 +27,16 @@ export function describeCombine({ combine, rules, progress = {} }) {
   return [bidi`The rules combine with “${combine}”`, meaning && `: ${meaning}`, "."];
 }
 
-/**
- * Asks for a mode and stores it. There is no default, because a second threshold may mean "or this
- * room" as well as "but not above this".
- * @param {Device} device
- */
-export function chooseCombine(device) {
-  const choices = el("fieldset", { "aria-label": "Mode" });
-  for (const [value, meaning] of MODES) {
-    const checked = value === device.combine;
-    const input = el("input", { type: "radio", name: "combine", required: true, value, checked });
-    const text = el("span", {}, el("strong", {}, capitalize(value)), `: ${meaning}`);
-    choices.append(el("label", { class: "check" }, input, text));
-  }
-
+/** @param {Device} device */
+export function confirmModeRemoval(device) {
+  const shown = { source: "combine", value: device.combine ?? "", fields: null };
   openForm({
-    title: "Combine rules",
-    subtitle: bidi`What should ${device.name} do when its rules disagree?`,
-    fields: [choices, mutedLine(LIMIT_ADVICE)],
-    action: "Save",
+    title: "Remove this mode?",
+    subtitle: describeCombine(device),
+    fields: [el("p", {}, bidi`${device.name} may switch on immediately.`)],
+    action: "Remove",
     async submit() {
-      const { value } = choices.querySelector(":checked");
-      await apiPost("rule", { output: device.id, action: "combine", mode: value });
+      await sendEdit(device, "remove", shown);
     },
   });
 }

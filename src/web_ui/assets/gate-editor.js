@@ -20,7 +20,7 @@ const DAY_SUGGESTIONS = ["daily", "mon-fri", "sat-sun"];
 const EMPTY_BOUND = { device: "", number: "" };
 
 /** @type {TimeGate} */
-export const NEW_WINDOW = { kind: "time", from: "", to: "", days: "" };
+const NEW_WINDOW = { kind: "time", from: "", to: "", days: "" };
 
 /** @param {string} id */
 export function deviceLabel(id) {
@@ -49,22 +49,18 @@ export function keepUpdated(element, update) {
 
 /**
  * @param {Timer | undefined} timer
- * @param {string[]} kinds The kinds of timer to offer.
  * @returns {Editor<Timer | undefined>}
  */
-function timerEditor(timer, kinds) {
+function timerEditor(timer) {
   /** @type {Choice[]} */
-  const timers = [["for", "for at least"], ["within", "within the last"]];
-  const offered = timers.filter(([value]) => kinds.includes(value));
-  const kind = selectField("When", timer?.kind ?? "", [["", "now"], ...offered]);
+  const kinds = [["", "now"], ["for", "for at least"], ["within", "within the last"]];
+  const kind = selectField("When", timer?.kind ?? "", kinds);
   const hints = { placeholder: "30s, 5m or 2h", required: true };
   const duration = textField("Duration", timer?.duration ?? "", hints);
   keepUpdated(kind.element, () => duration.show(kind.read() !== ""));
 
-  const element = fieldRow(kind, duration);
-  element.hidden = offered.length === 0;
   return {
-    element,
+    element: fieldRow(kind, duration),
     read: () => (kind.read() ? { kind: kind.read(), duration: duration.read() } : undefined),
   };
 }
@@ -75,15 +71,13 @@ function timerEditor(timer, kinds) {
  * @param {object} options
  * @param {[device: string, value: string, offset: string]} options.labels
  * @param {string} options.sensorId The device that is compared with the bound.
- * @param {boolean} options.isFixed The bound cannot be a device.
  * @param {boolean} [options.isOptional]
  * @returns {Editor<Bound>}
  */
-function boundEditor(bound, { labels, sensorId, isFixed, isOptional }) {
+function boundEditor(bound, { labels, sensorId, isOptional }) {
   const [deviceText, valueText, offsetText] = labels;
   const sensors = deviceChoices(({ id, kind }) => kind === "sensor" && id !== sensorId);
   const device = selectField(deviceText, bound.device, [["", "a number"], ...sensors]);
-  device.show(!isFixed);
 
   const unit = model.devices.get(sensorId)?.unit;
   const number = textField(valueText, bound.number);
@@ -107,28 +101,25 @@ function boundEditor(bound, { labels, sensorId, isFixed, isOptional }) {
 
 /**
  * @param {ValueGate} gate
- * @param {boolean} isFixed A threshold has two fixed numbers, and no timer.
  * @returns {Editor<Gate>}
  */
-function valueEditor(gate, isFixed) {
+function valueEditor(gate) {
   /** @type {Choice[]} */
   const sides = [["below", "below"], ["above", "above"]];
   const side = selectField("Is", gate.isBelow ? "below" : "above", sides);
   const start = boundEditor(gate.start, {
     labels: ["Compared with", "Value", "Offset"],
     sensorId: gate.device,
-    isFixed,
   });
   const end = boundEditor(gate.end ?? EMPTY_BOUND, {
     labels: ["Until it reaches", "End value", "End offset"],
     sensorId: gate.device,
-    isFixed,
-    isOptional: !isFixed,
+    isOptional: true,
   });
-  const timer = timerEditor(gate.timer, isFixed ? [] : ["for", "within"]);
+  const timer = timerEditor(gate.timer);
   const hint = mutedLine(
     "The condition stays true until its end, so that the output switches less often.",
-    !isFixed && " A comparison with a set point needs no end.",
+    " A comparison with a set point needs no end.",
   );
 
   return {
@@ -145,13 +136,14 @@ function valueEditor(gate, isFixed) {
 
 /**
  * @param {StateGate} gate
- * @param {string[]} timerKinds
+ * @param {{ hasTimer: boolean }} options
  * @returns {Editor<Gate>}
  */
-function stateEditor(gate, timerKinds) {
+export function stateEditor(gate, { hasTimer }) {
   const [on, off] = stateWords(gate.device);
   const state = selectField("Is", gate.isOn ? "on" : "off", [["on", on], ["off", off]]);
-  const timer = timerEditor(gate.timer, timerKinds);
+  const timer = timerEditor(gate.timer);
+  timer.element.hidden = !hasTimer;
 
   return {
     element: el("div", {}, state.element, timer.element),
@@ -180,14 +172,12 @@ function timeEditor(gate) {
 /**
  * Edits a condition without changing its device.
  * @param {Gate} gate
- * @param {string} [baseOf] The form whose base this is. A base has fewer options than a condition.
  * @returns {Editor<Gate>}
  */
-export function testEditor(gate, baseOf) {
+function testEditor(gate) {
   if (gate.kind === "time") return timeEditor(gate);
-  if (gate.kind === "value") return valueEditor(gate, baseOf === "threshold");
-  if (baseOf === "button") return stateEditor(gate, []);
-  return stateEditor(gate, baseOf === "wire" ? ["within"] : ["for", "within"]);
+  if (gate.kind === "value") return valueEditor(gate);
+  return stateEditor(gate, { hasTimer: true });
 }
 
 /**

@@ -1,6 +1,6 @@
 // The controls in an output's dialog: lasting overrides, the timer, and the buttons that add rules.
 
-import { chooseCombine, describeCombine } from "./combine.js";
+import { confirmModeRemoval, describeCombine } from "./combine.js";
 import { canSwitch, sendCommand } from "./device.js";
 import { announce, buttonRow, el, elementCache, labelled, mutedLine } from "./dom.js";
 import { setAttr, syncChildren } from "./dom.js";
@@ -121,7 +121,7 @@ export function ruleActionsView(device) {
   const timer = button("Start a timer", () => openTimerForm(device));
   const rule = button("Add a rule", () => openRuleEditor(device, NEW_RULE));
   const limit = button("Add a limit", () => openRuleEditor(device, NEW_LIMIT));
-  const combine = button("Combine rules", () => chooseCombine(device));
+  const combine = button("Remove the mode", () => confirmModeRemoval(device));
   const buttons = buttonRow(timer, rule, limit, combine);
   const element = el("div", { class: "rule-actions" });
   const cached = elementCache();
@@ -133,7 +133,7 @@ export function ruleActionsView(device) {
 
     rule.hidden = !canWriteDevice(device.id, "rule/");
     limit.hidden = device.limit !== undefined || !canEdit(device, "limit");
-    combine.hidden = !mode || !canWriteDevice(device.id, "combine");
+    combine.hidden = !mode || device.combine === undefined || !canEdit(device, "combine");
 
     const modeLine = mode && cached("mode", [device.combine], () => mutedLine(mode));
     syncChildren(element, modeLine, canControl(device) && buttons);

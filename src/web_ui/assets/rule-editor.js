@@ -3,7 +3,7 @@
 
 import { announce, bidi, buttonRow, el, icon, nameList, showToast, statusLine } from "./dom.js";
 import { button, openForm, selectField, textField } from "./forms.js";
-import { NEW_WINDOW, deviceLabel, gateEditor, keepUpdated, testEditor } from "./gate-editor.js";
+import { deviceLabel, gateEditor, keepUpdated, stateEditor } from "./gate-editor.js";
 import { devicesIn, sendEdit } from "./rules.js";
 
 /** @import { Choice, Editor } from "./forms.js" */
@@ -21,29 +21,20 @@ export const NEW_RULE = { ...NEW_LIMIT, form: "rule", name: "", level: "on", ifU
 
 const GESTURES = ["press", "short press", "long press", "double press", "change"];
 
-/** @type {["minOn" | "minOff" | "debounce", string][]} */
-const DURATION_LABELS = [
-  ["minOn", "Stay on for at least"],
-  ["minOff", "Stay off for at least"],
-  ["debounce", "Debounce"],
-];
-
-/** A numbered list of conditions or windows, with buttons that add and remove entries. */
+/** A numbered list of conditions, with buttons that add and remove entries. */
 class GateList {
   /**
+   * @param {Device} output
    * @param {Gate[]} gates
-   * @param {object} options
-   * @param {"Condition" | "Window"} options.noun
-   * @param {Gate} options.newGate
-   * @param {boolean} options.mayBeEmpty
-   * @param {(gate: Gate) => Editor<Gate>} options.createEditor
+   * @param {boolean} mayBeEmpty
    */
-  constructor(gates, options) {
-    this.options = options;
+  constructor(output, gates, mayBeEmpty) {
+    this.output = output;
+    this.mayBeEmpty = mayBeEmpty;
     /** @type {{ editor: Editor<Gate>, legend: HTMLElement, remove: HTMLElement }[]} */
     this.entries = [];
-    this.addButton = button([icon("plus"), `Add a ${options.noun.toLowerCase()}`], () => {
-      this.add(options.newGate).querySelector("select, input").focus();
+    this.addButton = button([icon("plus"), "Add a condition"], () => {
+      this.add(NEW_GATE).querySelector("select, input").focus();
     });
     this.element = el("div", { class: "gates" }, buttonRow(this.addButton));
 
@@ -52,7 +43,7 @@ class GateList {
 
   /** @param {Gate} gate */
   add(gate) {
-    const editor = this.options.createEditor(gate);
+    const editor = gateEditor(this.output, gate);
     const legend = el("legend");
     const remove = el("button", { type: "button", class: "close" }, icon("close"));
     const fieldset = el("fieldset", { class: "gate" }, legend, remove, editor.element);
@@ -72,11 +63,10 @@ class GateList {
 
   /** The server's errors refer to these numbers. */
   renumber() {
-    const { noun, mayBeEmpty } = this.options;
     for (const [index, { legend, remove }] of this.entries.entries()) {
-      legend.textContent = `${noun} ${index + 1}`;
-      remove.setAttribute("aria-label", `Remove ${noun.toLowerCase()} ${index + 1}`);
-      remove.hidden = this.entries.length === 1 && !mayBeEmpty;
+      legend.textContent = `Condition ${index + 1}`;
+      remove.setAttribute("aria-label", `Remove condition ${index + 1}`);
+      remove.hidden = this.entries.length === 1 && !this.mayBeEmpty;
     }
   }
 
@@ -86,19 +76,16 @@ class GateList {
 }
 
 /**
+ * Edits the input of a wire or a button.
  * @param {RuleFields} fields
  * @returns {Editor<Gate[]> | undefined}
  */
-function baseEditor({ form, base }) {
+function baseEditor({ base }) {
   const [first] = base;
-  if (!first) return undefined;
-  if (first.kind === "time") {
-    const options = { newGate: NEW_WINDOW, mayBeEmpty: false, createEditor: testEditor };
-    return new GateList(base, { noun: "Window", ...options });
-  }
+  if (first?.kind !== "state") return undefined;
 
   // The input is part of the rule's key, so it cannot change.
-  const test = testEditor(first, form);
+  const test = stateEditor(first, { hasTimer: false });
   const legend = el("legend", { dir: "auto" }, deviceLabel(first.device));
   return {
     element: el("fieldset", { class: "gate" }, legend, test.element),
@@ -130,7 +117,7 @@ function ifUnknownEditor({ form, ifUnknown = "" }) {
  * @param {RuleFields} fields
  */
 function optionEditors(output, fields) {
-  const { level, gesture, action } = fields;
+  const { level, gesture, action, debounce } = fields;
   /** @type {Map<keyof RuleFields, Editor<string>>} */
   const editors = new Map();
 
@@ -139,11 +126,8 @@ function optionEditors(output, fields) {
     editors.set("gesture", selectField("At each", gesture, GESTURES.map((name) => [name, name])));
     editors.set("action", textField("Command", action, {}, ["toggle", "on", "off"]));
   }
-  for (const [property, label] of DURATION_LABELS) {
-    const time = fields[property];
-    if (time === undefined) continue;
-
-    editors.set(property, textField(label, time, { placeholder: "optional" }));
+  if (debounce !== undefined) {
+    editors.set("debounce", textField("Debounce", debounce, { placeholder: "optional" }));
   }
   if (fields.ifUnknown !== undefined) editors.set("ifUnknown", ifUnknownEditor(fields));
   return editors;
@@ -173,12 +157,7 @@ function ruleEditor(output, fields) {
   const hints = { required: true, placeholder: "such as day or frost-guard" };
   const name = fields.name === undefined ? undefined : textField("Name", fields.name, hints);
   const base = baseEditor(fields);
-  const conditions = new GateList(fields.conditions, {
-    noun: "Condition",
-    newGate: NEW_GATE,
-    mayBeEmpty: Boolean(base),
-    createEditor: (gate) => gateEditor(output, gate),
-  });
+  const conditions = new GateList(output, fields.conditions, Boolean(base));
   const options = optionEditors(output, fields);
 
   const parts = [name, base, conditions, ...options.values()].map((editor) => editor?.element);
@@ -203,9 +182,8 @@ function explainForm({ name, momentary }, { form }) {
   if (form === "limit") return bidi`Keeps ${name} off unless all conditions are true.`;
   if (form === "button") return bidi`Sends ${name} a command, if all conditions are true.`;
 
-  const windows = form === "schedule" ? "any window is open and " : "";
-  if (momentary) return bidi`Pulses ${name} once ${windows}all conditions are true.`;
-  return bidi`Switches ${name} on while ${windows}all conditions are true.`;
+  if (momentary) return bidi`Pulses ${name} once all conditions are true.`;
+  return bidi`Switches ${name} on while all conditions are true.`;
 }
 
 /**

@@ -54,8 +54,8 @@ pub(super) enum FieldError {
     Level(#[from] ActionError),
     #[error("choose a device")]
     NoDevice,
-    #[error("a threshold, schedule or wire cannot start with this condition. Add a rule instead")]
-    UnsupportedBase,
+    #[error("a threshold, schedule or hold wire cannot be edited. Replace it with a rule")]
+    NotEditable,
     #[error("condition {position}: {error}")]
     InCondition { position: usize, error: Box<FieldError> },
 }

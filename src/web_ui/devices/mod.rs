@@ -1,5 +1,4 @@
-//! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
-//! event stream.
+//! Devices in the web UI: commands, the rule editor, and the `devices` events of its event stream.
 
 mod condition_fields;
 mod rule_editor;
@@ -26,8 +25,8 @@ use solder_devices::api::routes::{
 };
 use solder_http::Exchange;
 
+use self::rule_editor::RuleListing;
 pub(crate) use self::rule_editor::post_edit;
-use self::rule_editor::{RuleListing, parse_source, preview};
 
 /// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;
@@ -82,24 +81,6 @@ async fn parse_command(
     // A command may wait for a device that is not known yet.
     let target = CommandTarget::find(api, caller, &device.to_string()).await.ok();
     Command::parse_for(text, target.as_ref().and_then(CommandTarget::state)).map_err(bad_request)
-}
-
-/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and
-/// returns the value in its normal form. `source` selects one of the output's keys: it is the input
-/// of a wire, "schedule", "limit" or "combine". Nothing is stored.
-pub(crate) async fn check_automation(
-    api: &Api,
-    caller: &Caller,
-    exchange: &mut Exchange<'_>,
-) -> HandlerResult {
-    let request = read_json(exchange).await?;
-    let output = parse_device(text_field(&request, "output"))?;
-    let value = text_field(&request, "value");
-    let part = parse_source(text_field(&request, "source"));
-    api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
-
-    let (value, needs_combine) = preview(api, caller, &output, part, value).await?;
-    send_json(exchange, json!({ "value": value, "needs_combine": needs_combine })).await
 }
 
 /// Returns a string field of a request. A missing field is empty.

@@ -10,8 +10,8 @@ use solder_api::codec::text::{read_json, send_json};
 use solder_base::types::{KeyRange, LeaseId, Revision, TxnOp};
 use solder_cluster::auth::Need;
 use solder_device_logic::{
-    Automation, DeviceName, DeviceState, Edit, KeyPart, Normalizer, OutputKey, Overview, Plan,
-    Rule, RuleCondition,
+    Automation, DeviceName, DeviceState, Edit, KeyPart, OutputKey, Overview, Plan, Rule,
+    RuleCondition,
 };
 
 use super::condition_fields::ConditionFields;
@@ -69,7 +69,7 @@ impl RuleListing {
     }
 }
 
-pub(super) fn parse_source(source: &str) -> KeyPart {
+fn parse_source(source: &str) -> KeyPart {
     match source {
         LIMIT_SOURCE => KeyPart::Limit,
         COMBINE_SOURCE => KeyPart::Combine,
@@ -83,28 +83,6 @@ fn source_of(part: &KeyPart) -> String {
         KeyPart::Combine => COMBINE_SOURCE.to_owned(),
         part => part.automation_id(),
     }
-}
-
-/// Checks a value for one of the output's keys. Returns its normal form, and whether the user should
-/// then choose how the output's rules combine.
-pub(super) async fn preview(
-    api: &Api,
-    caller: &Caller,
-    output: &DeviceName,
-    part: KeyPart,
-    value: &str,
-) -> ApiResult<(Option<String>, bool)> {
-    let is_linearizable = false;
-    let overview = overview(api, caller, is_linearizable).await?;
-    let editor = Editor { api, caller, output: output.clone(), overview };
-    let key = editor.read(part).await?;
-
-    let allows_missing = false;
-    let normalizer = Normalizer::new(&editor.overview, allows_missing);
-    let normalized = normalizer.normalize(&key.part, value).map_err(bad_request)?;
-    let plan = editor.plan(&key, Edit::Put(normalized.as_deref().unwrap_or(value)))?;
-
-    Ok((plan.value, plan.needs_mode))
 }
 
 #[derive(Deserialize)]
@@ -133,9 +111,6 @@ enum EditAction {
     },
     Remove {
         shown: Shown,
-    },
-    Combine {
-        mode: String,
     },
 }
 
@@ -166,9 +141,6 @@ pub(crate) async fn post_edit(
         EditAction::Pause { shown } => editor.set_paused(shown, true).await?,
         EditAction::Resume { shown } => editor.set_paused(shown, false).await?,
         EditAction::Remove { shown } => editor.remove(shown).await?,
-        EditAction::Combine { mode } => {
-            editor.put(editor.read(KeyPart::Combine).await?, mode).await?
-        }
     };
 
     editor.commit(&plan).await?;

@@ -1,13 +1,12 @@
 //! Converts between the text of a rule or a limit and the fields of the web UI's rule editor, so
 //! that the web UI neither parses nor writes that text.
 //!
-//! A threshold, a schedule or a wire keeps its form. As a named rule it would lose options.
+//! A threshold, a schedule or a hold wire has fields only so that the web UI can describe it.
 
 use serde::{Deserialize, Serialize};
 use solder_device_logic::{
     Automation, AutomationError, ConditionTimer, DeviceName, Form, Gesture, IfUnknown, KeyPart,
-    Limit, Overview, RuleCondition, RuleOptions, Test, Threshold, Trigger, Window, Wire,
-    parse_level,
+    Limit, Overview, RuleCondition, RuleOptions, Test, Trigger, Wire, parse_level,
 };
 
 use super::condition_fields::{ConditionFields, FieldError, duration_field, parse_duration};
@@ -20,7 +19,7 @@ const TOGGLE: &str = "toggle";
 pub(super) struct RuleFields {
     #[serde(flatten)]
     form: FormFields,
-    /// What an older form tests before its first `while`: its input, or the windows of a schedule.
+    /// What precedes the first `while`: the input of a wire, or the windows of a schedule.
     #[serde(default)]
     base: Vec<ConditionFields>,
     conditions: Vec<ConditionFields>,
@@ -28,7 +27,7 @@ pub(super) struct RuleFields {
     is_paused: bool,
 }
 
-/// The options of each form. The editor shows a field for each.
+/// The options of each form.
 #[derive(Deserialize, Serialize)]
 #[serde(tag = "form", rename_all = "lowercase", rename_all_fields = "camelCase")]
 enum FormFields {
@@ -78,13 +77,9 @@ impl RuleFields {
                 level: parse_level(level)?,
                 if_unknown: IfUnknown::parse(if_unknown)?,
             }),
-            FormFields::Threshold { min_on, min_off, if_unknown } => Form::Threshold(Threshold {
-                min_on: parse_duration(min_on)?,
-                min_off: parse_duration(min_off)?,
-                if_unknown: IfUnknown::parse(if_unknown)?,
-                ..base_threshold(&base)?
-            }),
-            FormFields::Schedule => Form::Schedule(base_windows(&base)?),
+            FormFields::Threshold { .. } | FormFields::Schedule => {
+                return Err(FieldError::NotEditable);
+            }
             FormFields::Wire { debounce, if_unknown } => Form::Wire(Wire {
                 debounce: parse_duration(debounce)?,
                 if_unknown: parse_optional_if_unknown(if_unknown)?,
@@ -177,31 +172,10 @@ fn wire_condition(input: &DeviceName, wire: &Wire) -> RuleCondition {
 }
 
 fn base_wire(base: &[RuleCondition]) -> Result<Wire, FieldError> {
-    let [RuleCondition { test: Test::Level { is_on, .. }, timer }] = base else {
-        return Err(FieldError::UnsupportedBase);
+    let [RuleCondition { test: Test::Level { is_on, .. }, timer: None }] = base else {
+        return Err(FieldError::NotEditable);
     };
-    let trigger = match timer {
-        None => Trigger::Follow,
-        Some(ConditionTimer::Within(time)) => Trigger::Hold(*time),
-        Some(ConditionTimer::For(_)) => return Err(FieldError::UnsupportedBase),
-    };
-    Ok(Wire { trigger, inverts: !is_on, ..Wire::default() })
-}
-
-fn base_threshold(base: &[RuleCondition]) -> Result<Threshold, FieldError> {
-    let [RuleCondition { test: Test::Value(comparison), timer: None }] = base else {
-        return Err(FieldError::UnsupportedBase);
-    };
-    let (start, end) = comparison.fixed_bounds().ok_or(FieldError::UnsupportedBase)?;
-    Ok(Threshold::new(comparison.is_below, start, Some(end))?)
-}
-
-fn base_windows(base: &[RuleCondition]) -> Result<Vec<Window>, FieldError> {
-    let mut windows = Vec::new();
-    for condition in base {
-        windows.extend_from_slice(condition.windows().ok_or(FieldError::UnsupportedBase)?);
-    }
-    Ok(windows)
+    Ok(Wire { inverts: !is_on, ..Wire::default() })
 }
 
 /// An empty field selects the wire's default.

@@ -31,7 +31,7 @@ const OPERATIONS: [Operation; 3] = [
 /// Checks that the common verbs lead to the group's own subcommands. Returns the checked aliases.
 fn check_aliases(group: &Help) -> Vec<String> {
     // An operation must not exist only as a flag, like `invite --list`. Nested commands are exempt,
-    // because `gpio wire` and `gpio schedule` are operations and not groups.
+    // because `gpio wire` and `gpio rule` are operations and not groups.
     let mut offered = group.subcommands();
     let is_top_level = !group.command.contains(' ');
     if is_top_level {
@@ -64,11 +64,11 @@ fn every_group_accepts_the_common_verbs() {
     }
 
     // Make sure that parsing the help has not missed the known groups.
-    let mut groups = vec!["member", "user", "role", "access", "invite", "service", "lease"];
-    if cfg!(feature = "gpio") {
-        groups.extend(["gpio wires", "gpio automations"]);
-    }
+    let groups = ["member", "user", "role", "access", "invite", "service", "lease"];
     let mut expected = ["alarm ls", "alarm rm", "queue ls", "queue add"].map(String::from).to_vec();
+    if cfg!(feature = "gpio") {
+        expected.extend(["gpio automations ls", "gpio automations rm"].map(String::from));
+    }
     for group in groups {
         expected.extend([format!("{group} ls"), format!("{group} add"), format!("{group} rm")]);
     }

@@ -48,11 +48,21 @@ fn the_full_list_has_every_command() {
 
 #[test]
 #[cfg(feature = "gpio")]
-fn only_the_full_list_has_the_older_forms_of_rules() {
-    let help = Help::of("gpio");
-
-    assert!(help.subcommands().contains(&"rule"), "{help:?}");
-    assert!(!help.subcommands().contains(&"schedule"), "{help:?}");
+fn removed_forms_of_rules_name_their_replacement() {
+    for args in [
+        "schedule hall/lamp --from 18:00 --to 23:00",
+        "combine hall/lamp all",
+        "wires add hall/button hall/lamp",
+        "automations add schedule hall/lamp --from 18:00 --to 23:00",
+        "automations add wire hall/button hall/lamp",
+        "wire hall/temp hall/lamp --below 20 --until 21",
+        "wire hall/temp hall/lamp --above=-5 --until=-6",
+        "wire hall/temp hall/lamp --min-off 5m",
+        "wire hall/motion hall/lamp --hold 2m",
+    ] {
+        let error = Cli::new().fails_with(EXIT_PARSE_ERROR, format!("gpio {args}"));
+        assert_contains(&error, "'solder gpio rule");
+    }
 }
 
 #[test]

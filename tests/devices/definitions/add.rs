@@ -78,7 +78,8 @@ fn the_advice_after_a_removal_keeps_other_conditions() {
     cli.ok("gpio add warm --virtual");
     let conditions = "--while 'kitchen/wet on' --while 'kitchen/warm on'";
     cli.ok(format!("gpio limit kitchen/lamp {conditions}"));
-    cli.ok(format!("gpio schedule kitchen/lamp --from 01:00 --to 02:00 {conditions}"));
+    let schedule = "01:00 to 02:00 while kitchen/wet on while kitchen/warm on";
+    cli.ok(["put", "devices/kitchen/lamp/schedule", schedule]);
 
     let advice = cli.run("gpio rm warm").stderr;
     golden::assert_message("advice", &advice);
@@ -118,12 +119,12 @@ fn the_rules_of_a_removed_output_do_not_switch_its_successor() {
 /// The board has no `trust-clock`, so its verdict depends on the machine.
 #[test]
 #[ignore = "slow"]
-fn a_schedule_warns_if_the_board_does_not_trust_its_clock() {
+fn a_window_warns_if_the_board_does_not_trust_its_clock() {
     let service = start();
     let cli = service.cli();
     cli.ok(ADD_LAMP);
 
-    let stderr = cli.run("gpio schedule kitchen/lamp --from 01:00 --to 02:00").stderr;
+    let stderr = cli.run("gpio rule kitchen/lamp night --while 01:00-02:00").stderr;
 
     cli.wait_for("gpio automations -w json", |list| list.contains("wants"));
     let needs_clock = cli.json("gpio get kitchen/lamp")["control"]["needs_clock"] == true;

@@ -2,7 +2,7 @@
 //! cycle only if it would oscillate.
 //!
 //! `gpio wire A B` makes the output B follow the device A. `gpio limit B --while CONDITION` keeps B
-//! off unless the condition holds. `THERMOSTAT` wires the sensor `temp` to the heater.
+//! off unless the condition holds. `THERMOSTAT` lets the sensor `temp` switch the heater.
 
 use test_support::assert_contains;
 
@@ -45,22 +45,22 @@ fn accepts_outputs_that_exclude_each_other() {
     board.assert_blocked_by_limit("house/lamp", "house/fan off");
 }
 
-/// In a lockout, an output switches another output that then keeps the first one off. `--hold 10m`
+/// In a lockout, an output switches another output that then keeps the first one off. `within 10m`
 /// keeps the fan on for ten minutes, and `--set on` only ever switches it on.
 #[test]
 #[ignore = "slow"]
 fn accepts_lockouts_and_edits_of_stored_cycles() {
     let board = start_board();
-    let thermostat = "gpio wire house/temp house/heater";
-    board.cli.ok(format!("{thermostat} --below 5 --until 6 --while 'house/fan off'"));
+    let thermostat = "gpio rule house/heater warm";
+    board.cli.ok(format!("{thermostat} --while 'temp below 5 until 6' --while 'fan off'"));
 
     // These cycles cannot oscillate quickly, because the fan stays on after the heater stops.
-    board.cli.ok("gpio wire house/heater house/fan --hold 10m");
+    board.cli.ok("gpio rule house/fan overrun --while 'heater on within 10m'");
     board.cli.ok("gpio wire house/heater house/fan --set on");
 
     // Writing the key bypasses the check. The rules in that cycle must remain editable.
     board.cli.ok("put devices/house/fan/wire/house/heater follow");
-    for edit in ["--below 7 --until 8", "--pause", "--resume"] {
+    for edit in ["--while 'temp below 7 until 8' --while 'fan off'", "--pause", "--resume"] {
         let stdout = board.cli.ok(format!("{thermostat} {edit}"));
         assert_contains(&stdout, "below 7 (until it rises to 8) and house/fan is off");
     }

@@ -99,7 +99,7 @@ fn restricted_users_cannot_change_limits_or_read_devices_through_conditions() {
     assert_rejected(&board, &format!("{guest} put devices/house/heater/schedule '{rule}'"));
 
     // The guest may change other settings, and sees only the automations whose keys it can read.
-    assert_eq!(board.cli.json(format!("gpio combine house/heater any {guest}"))["combine"], "any");
+    board.cli.ok(format!("gpio rule house/heater night --while 01:00-02:00 {guest}"));
     let list = run(&board, &format!("gpio automations {guest}"));
     assert!(list.contains("limit") && !list.contains("house/missing"), "{list}");
 }

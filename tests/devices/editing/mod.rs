@@ -34,7 +34,9 @@ direction = "output"
 virtual = true # This output has no hardware.
 "#;
 
-const THERMOSTAT: &str = "gpio wire house/temp house/heater --below 25 --until 26";
+const THERMOSTAT: &str = "gpio rule house/heater warm --while 'house/temp below 25 until 26'";
+/// The same as a threshold, which no command creates.
+const THRESHOLD: &str = "put devices/house/heater/wire/house/temp 'below 25 until 26'";
 const WINDOW_LIMIT: &str = "gpio limit house/heater --while 'house/window off'";
 const LIMIT_KEY: &str = "devices/house/heater/limit";
 

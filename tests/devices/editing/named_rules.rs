@@ -64,7 +64,6 @@ fn lists_rules_with_the_readings_of_their_devices() {
     }
     assert_prints(&board, "gpio why heater");
     assert_eq!(board.cli.json("gpio rule lamp"), json!([]));
-    assert_eq!(board.cli.json("gpio wires"), json!([]));
 }
 
 #[test]
@@ -78,7 +77,6 @@ fn points_out_doubtful_conditions() {
         "rule pump long --while '23:50 to 00:20'",
         "rule pump short --while '23:50 to 00:10'",
         "rule pump night --while 'sunset to sunrise'",
-        "schedule pump --from 06:00 --for 1h",
         "limit lamp --while 'fan off for 5m'",
     ] {
         assert_prints(&board, &format!("gpio {args}"));

@@ -1,5 +1,5 @@
 //! Tests `gpio set` on outputs that have automations. Such a command *overrides* a rule such as
-//! `THERMOSTAT`, which wires the sensor to the heater. It cannot override a *limit*, which keeps an
+//! `THERMOSTAT`, by which the sensor switches the heater. It cannot override a *limit*, which keeps an
 //! output off unless a condition holds.
 //!
 //! The board `house` has the outputs `heater`, `lamp` and `fan`. It is noon, the input `window` is

@@ -1,6 +1,5 @@
-//! Tests editing and inspecting the *rules* that switch an output: schedules, and wires from other
-//! devices. With `--while`, a rule applies only while a condition holds. `THERMOSTAT` wires the
-//! sensor to the heater.
+//! Tests editing and inspecting the *wires* that switch an output. With `--while`, a wire applies
+//! only while a condition holds. `THERMOSTAT` and `THRESHOLD` let the sensor switch the heater.
 //!
 //! The board `house` has the outputs `heater`, `lamp` and `fan`. It is noon, the input `window` is
 //! off, and the sensor `temp` reads 22 degrees. `assert_prints` and `assert_rejected` run a
@@ -8,38 +7,23 @@
 
 use test_support::{assert_contains, golden, wait};
 
-use super::{THERMOSTAT, WINDOW_LIMIT, assert_prints, assert_rejected, run, start_board};
+use super::{
+    THERMOSTAT, THRESHOLD, WINDOW_LIMIT, assert_prints, assert_rejected, run, start_board,
+};
 use crate::devices::fixture::server::DeviceServer;
 
 #[test]
 #[ignore = "slow"]
 fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
     let board = start_board();
-    assert_prints(&board, &format!("{THERMOSTAT} --while 'house/WINDOW off'"));
+    assert_prints(&board, "gpio wire fan heater --while 'house/WINDOW off'");
 
-    let warmer = "gpio wire house/temp house/heater --below 27 --until 28";
-    assert_prints(&board, warmer);
+    let inverted = "gpio wire fan heater --invert";
+    assert_prints(&board, inverted);
 
     // Replacing a condition prints a note about the old condition.
-    assert_prints(&board, &format!("{warmer} --while 22:00-06:00"));
-    assert_prints(&board, &format!("{warmer} --while 06:00-22:00"));
-    assert_prints(&board, &format!("{warmer} --no-while"));
-}
-
-#[test]
-#[ignore = "slow"]
-fn editing_a_schedule_keeps_its_conditions() {
-    let board = start_board();
-    assert_prints(&board, "gpio schedule house/lamp --from 01:00 --to 02:00");
-    assert_prints(&board, "gpio schedule house/lamp --while 'house/window off'");
-
-    assert_prints(&board, "gpio schedule house/lamp --from 03:00 --to 04:00 --replace");
-
-    assert_rejected(&board, "gpio schedule house/lamp --remove --while 'house/window off'");
-
-    assert_prints(&board, "gpio schedule house/lamp --from 23:55 --for 10m");
-    assert_rejected(&board, "gpio schedule house/lamp --from 18:00 --for 25h");
-    assert_rejected(&board, "gpio schedule house/lamp --from sunset --for 7h");
+    assert_prints(&board, &format!("{inverted} --while 22:00-06:00"));
+    assert_prints(&board, &format!("{inverted} --no-while"));
 }
 
 #[test]
@@ -53,22 +37,6 @@ fn a_short_name_must_be_unique() {
     // Fake a second board with the same devices.
     board.cli.ok(["put", "devices/shed", &board.board_record("house").to_string()]);
     assert_rejected(&board, "gpio set lamp on");
-}
-
-/// `gpio combine` sets the mode that merges several rules for one output.
-#[test]
-#[ignore = "slow"]
-fn competing_rules_are_listed_until_a_mode_is_chosen() {
-    let board = start_board();
-    let schedule = "gpio schedule house/heater --from 01:00 --to 02:00";
-    board.cli.ok(THERMOSTAT);
-    golden::assert_message("second rule", &run(&board, schedule));
-    assert_prints(&board, "gpio combine house/heater");
-
-    assert_prints(&board, "gpio combine house/heater all");
-
-    board.wait_for_output("gpio why house/heater", "4 rules (all)");
-    golden::assert_message("second rule, with a mode", &run(&board, schedule));
 }
 
 #[test]
@@ -129,7 +97,7 @@ fn commands_check_both_ends_of_wires_between_boards() {
 #[ignore = "slow"]
 fn why_explains_unknown_inputs_of_rules() {
     let board = start_board();
-    board.cli.ok(THERMOSTAT);
+    board.cli.ok(THRESHOLD);
     board.cli.ok("gpio wire house/window house/lamp --while 'house/temp below 5 until 6'");
 
     board.cli.ok("put devices/house/fan/wire/house/ghost 'above 25 until 24'");
@@ -152,12 +120,4 @@ fn wait_for_note(board: &DeviceServer, output: &str, input: &str) -> String {
         let note = why.lines().find(|line| line.contains(&start)).map(str::to_owned);
         note.ok_or(why)
     })
-}
-
-#[test]
-fn a_second_rule_explains_the_default_mode() {
-    let board = start_board();
-    board.cli.ok("gpio wire window lamp");
-
-    assert_prints(&board, "gpio schedule lamp --from 01:00 --to 02:00");
 }

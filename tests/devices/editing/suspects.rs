@@ -29,8 +29,7 @@ fn rejects_suspect_rules_with_a_correction() {
         "rule lamp r --while 'temp <= 20'",
         "limit heater --while 'temp above 30' --while 'temp below 5'",
         "limit heater --while 06:00-08:00 --while 18:00-20:00",
-        "schedule fan --from 6pm --to 11",
-        "wire temp fan --above 30 --until 29 --while 'temp below 5'",
+        "wire window fan --while 'window off'",
     ] {
         assert_rejected(&board, &format!("gpio {args}"));
     }

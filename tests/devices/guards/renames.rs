@@ -48,7 +48,7 @@ fn guards_follow_renamed_outputs_that_share_a_program() {
     let cli = cluster.cli(0);
     cli.ok("gpio limit m0/boiler --while 'm0/holiday on'");
     cli.ok("gpio set m0/fan off --keep");
-    cli.ok("gpio combine m0/pump any");
+    cli.ok("put devices/m0/pump/combine any");
 
     // Channels 1 and 2 are renamed. The lamp has another channel, so it is a new output.
     let config = [relay("burner", 1), relay("vent", 2), relay("lamp", 4)].concat() + holiday;

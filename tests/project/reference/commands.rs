@@ -147,7 +147,6 @@ impl CommandPage<'_> {
 
     fn add_section(&mut self, section: &Section, subcommands: &[&Entry]) {
         match section.title.as_str() {
-            // The section itself omits the older forms of rules.
             "Commands" => self.add(command_table(subcommands)),
             "Arguments" => self.add(flag_table("Argument", &section.entries())),
             "Options" => self.add_options(section.entries()),

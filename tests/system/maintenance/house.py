@@ -207,12 +207,13 @@ class House:
         self.count(first)
 
     def add_thermostats(self) -> None:
-        """Adds a rule (a wire) for each boiler: on below 20 degrees at the neighbour's sensor, and off at 21."""
+        """Adds a rule for each boiler: on below 20 degrees at the neighbour's sensor, and off at 21."""
 
         def add_all() -> None:
             for index, board in enumerate(self.boards):
                 neighbour = self.boards[index - 1]
-                board.solder(f"gpio wire {neighbour.name}/temperature {board.name}/boiler --below 20 --until 21")
+                condition = f"{neighbour.name}/temperature below 20 until 21"
+                board.solder(f"gpio rule {board.name}/boiler warm --while '{condition}'")
 
         eventually(add_all)
 

@@ -77,7 +77,7 @@ fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
     let old = start_with_devices();
     old.cli().ok("gpio wire home/switch home/heater");
     old.cli().ok("gpio limit home/heater --while 'home/window off'");
-    old.cli().ok("gpio combine home/heater any");
+    old.cli().ok("put devices/home/heater/combine any");
     old.cli().ok(["put", "devices/home/lamp/label", r#"{"name":"Reading lamp"}"#]);
     let exported = old.cli().ok("export");
 
@@ -121,8 +121,8 @@ fn named_rules_get_the_checks_of_gpio_rule() {
     }
 
     // These two wires depend on `latest`, so the file must choose `any` explicitly.
-    server.cli().ok("gpio wire home/switch home/heater");
-    server.cli().ok("gpio wire home/window home/heater");
+    server.cli().ok("put devices/home/heater/wire/home/switch follow");
+    server.cli().ok("put devices/home/heater/wire/home/window follow");
     let mut entries = vec![day, (key("heater/rule/night"), "on while home/lamp off")];
     assert_contains(import_devices(&server, &entries).assert_error("invalid-input"), "`latest`");
 

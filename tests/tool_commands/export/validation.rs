@@ -191,7 +191,6 @@ fn explains_why_a_device_key_cannot_be_imported() {
 
     for key in [
         "devices/hall/lamp/limt",
-        "devices/hall/lamp/shedule",
         "devices/hall/lamp/Lable",
         "devices/hall/lamp/wire/button",
         "devices/hall/lamp/colour",

@@ -1,23 +1,21 @@
 //! Tests adding, editing, pausing and removing rules in an output's dialog.
 //!
-//! Besides named rules there are schedules, and *wires* from an input or from a sensor. A wire
-//! from a sensor is a threshold. Each rule is a line of text in a key, which the dialog shows as a
-//! sentence and edits with a form. `dialog.form_error()` waits until the form shows an error, so a
-//! bare call asserts that the form was rejected.
+//! Besides named rules there are *wires* from an input, and stored schedules and thresholds, which
+//! have no editor. Each rule is a line of text in a key, which the dialog shows as a sentence.
+//! `dialog.form_error()` waits until a form shows an error.
 //!
 //! `DeviceDialog::open_heater` starts the board `house`, and opens the dialog of its heater in a
 //! phone-sized browser. The heater is off, the sensor `room` reads 19 °C, `window` is closed
 //! ("off"), and the virtual switch `holiday` is off. `dialog.put` writes a key as another client
 //! would.
 //!
-//! `THERMOSTAT` is the key of the rule by which `room` switches the heater: `below 20 until 21`
-//! heats from below 20 °C until 21 °C. Each `while` adds a condition. `MARKUP` is HTML that would
-//! set the JavaScript global `window.hacked` if the web UI did not show it as plain text.
+//! `MARKUP` is HTML that would set the JavaScript global `window.hacked` if the web UI did not show
+//! it as plain text.
 
 use serde_json::Value;
 use test_support::{Server, assert_contains, golden, wait};
 
-use super::{DeviceDialog, THERMOSTAT, TOP_DIALOG};
+use super::{DeviceDialog, TOP_DIALOG};
 use crate::web_ui::browser::{Browser, elements};
 use crate::web_ui::fixtures::{
     KITCHEN_LAMP, MARKUP, delete, get, put, start_as_kitchen, thermometer_config, wait_for_value,
@@ -25,9 +23,6 @@ use crate::web_ui::fixtures::{
 
 /// The key with the heater's rule `day`.
 const DAY: &str = "devices/house/heater/rule/day";
-
-/// The key with the heater's schedule.
-const SCHEDULE: &str = "devices/house/heater/schedule";
 
 /// The key that says whether `any` or `all` rules must want the heater on.
 const COMBINE: &str = "devices/house/heater/combine";
@@ -105,11 +100,8 @@ fn saving_without_changes_keeps_every_option_of_every_form() {
         ("rule/a", "paused on if-unknown hold while house/holiday off within 1m30s"),
         ("rule/a", "on while house/room above house/target + 5 until house/target for 2s"),
         ("limit", "while house/room below -2.5 until 0 while 00:00 to 24:00 on sat-sun"),
-        ("wire/house/room", "above 21 until 20 min-on 1m min-off 5m if-unknown on"),
-        ("schedule", "06:00 to 07:00:30 on mon,wed; 22:00 to 02:00 while house/holiday off"),
         ("wire/house/window", "follow invert debounce 20ms"),
-        ("wire/house/window", "hold 2m if-unknown hold while 06:00 to 22:00"),
-        ("wire/house/window", "hold 0s"),
+        ("wire/house/window", "follow if-unknown hold while 06:00 to 22:00"),
         ("wire/house/window", "toggle invert debounce 1s"),
         ("wire/house/window", "set off on double-press"),
     ] {
@@ -141,35 +133,35 @@ fn limit_on_a_virtual_device_has_a_note_and_cannot_be_paused() {
 
 #[test]
 #[ignore = "needs chromium"]
-fn threshold_and_schedule_can_be_combined() {
+fn stored_mode_is_described_and_removed() {
     let mut dialog = DeviceDialog::open_heater();
-    dialog.put(THERMOSTAT, "below 20 until 21");
-    dialog.put(SCHEDULE, "06:00 to 07:30");
+    dialog.put(COMBINE, "all");
 
-    dialog.tap("Combine rules");
-    dialog.tap("All");
-    dialog.tap("Save");
-    wait_for_value(&dialog.server, COMBINE, "all");
+    dialog.tap("Remove the mode");
+    dialog.wait_for_text("header", "on only while every rule wants on");
+    dialog.tap("Remove");
+    wait::until("the mode is deleted", || get(&dialog.server, COMBINE).is_none());
 }
 
 #[test]
 #[ignore = "needs chromium"]
-fn editing_and_pausing_a_rule_keep_its_conditions() {
+fn editing_and_pausing_a_wire_keep_its_conditions() {
     let mut dialog = DeviceDialog::open_heater();
-    let conditions = "while house/window off while house/holiday off while 06:00 to 22:00";
-    dialog.put(THERMOSTAT, &format!("below 20 until 21 {conditions}"));
-    dialog.wait_for_text(
-        ".automations",
-        "only while Window is closed and Holiday is off and the time is 06:00 to 22:00.",
-    );
+    let wire = "devices/house/heater/wire/house/window";
+    let conditions = "while house/holiday off while 06:00 to 22:00";
+    dialog.put(wire, &format!("follow {conditions}"));
+    dialog
+        .wait_for_text(".automations", "only while Holiday is off and the time is 06:00 to 22:00.");
 
     dialog.tap("Edit");
-    dialog.fill("End value (°C)", "22");
-    dialog.tap("Save");
-    dialog.wait_for_text(".automations", "20 °C (until 22 °C)");
+    save_field(&mut dialog, "Debounce", "1s");
+    wait_for_value(&dialog.server, wire, &format!("follow debounce 1s {conditions}"));
+    dialog.browser.wait_for_count("dialog form", 0);
+    dialog.put(wire, &format!("follow invert {conditions}"));
+    dialog.wait_for_text(".automations", "On while Window is closed");
 
     dialog.tap("Pause");
-    wait_for_value(&dialog.server, THERMOSTAT, &format!("paused below 20 until 22 {conditions}"));
+    wait_for_value(&dialog.server, wire, &format!("paused follow invert {conditions}"));
 }
 
 #[test]
@@ -203,7 +195,7 @@ fn open_lamp_with_two_rules() -> DeviceDialog {
     let config = thermometer_config(&server, "temp", "19");
     let server = start_as_kitchen(server.config(&config));
 
-    // The test checks that editing keeps `min-off`, the shortest time that the lamp stays off. 1 ms
+    // The test checks that pausing keeps `min-off`, the shortest time that the lamp stays off. 1 ms
     // is too short to delay anything.
     put(&server, LAMP_THERMOSTAT, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
     put(&server, LAMP_SCHEDULE, "paused 18:00 to 23:00 on mon-fri");
@@ -213,7 +205,7 @@ fn open_lamp_with_two_rules() -> DeviceDialog {
 
 #[test]
 #[ignore = "needs chromium"]
-fn each_of_two_rules_can_be_edited_paused_and_resumed() {
+fn stored_threshold_and_schedule_are_paused_and_resumed() {
     let mut dialog = open_lamp_with_two_rules();
     let description = format!(
         "On while {MARKUP} is below 20 °C (until 21 °C), off for at least 1 ms, \
@@ -228,30 +220,18 @@ fn each_of_two_rules_can_be_edited_paused_and_resumed() {
     );
     assert_eq!(dialog.browser.eval(&fits), true);
 
-    // Edit the thermostat. It must switch off above the 20 °C at which it switches on.
-    dialog.browser.click("[aria-label^='Edit: Threshold']");
-    save_field(&mut dialog, "End value (°C)", "19");
-    dialog.form_error();
-    save_field(&mut dialog, "End value (°C)", "22,5");
-    dialog.browser.wait_for_text("body", "Next: off at 22.5 °C");
-    let thermostat = get(&dialog.server, LAMP_THERMOSTAT).unwrap();
-    assert_eq!(thermostat, "below 20 until 22.5 min-off 1ms while kitchen/GPIO27 off");
+    assert!(!dialog.wait_for_text(".automations", "Pause").contains("Edit"));
 
     // Pausing the thermostat switches the lamp off.
     dialog.browser.click("[aria-label^='Pause: Threshold']");
     dialog.browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
-    dialog.browser.wait_for_count("dialog form", 0);
-
-    // Edit the schedule. `sunset` is rejected, because the board has no location.
-    dialog.browser.click("[aria-label^='Edit: Schedule']");
-    save_field(&mut dialog, "From", "sunset");
-    dialog.form_error();
-    save_field(&mut dialog, "From", "5pm");
+    let thermostat = get(&dialog.server, LAMP_THERMOSTAT).unwrap();
+    assert_eq!(thermostat, "paused below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
 
     // Resume the schedule. Whether it next switches on or off depends on the time of day.
-    dialog.browser.click("[aria-label^='Resume: Schedule. On while the time is 17:00']");
+    dialog.browser.click("[aria-label^='Resume: Schedule. On while the time is 18:00']");
     dialog.browser.wait_until("/Next: (on|off)/.test(document.body.innerText)");
-    assert_eq!(get(&dialog.server, LAMP_SCHEDULE).unwrap(), "17:00 to 23:00 on mon-fri");
+    assert_eq!(get(&dialog.server, LAMP_SCHEDULE).unwrap(), "18:00 to 23:00 on mon-fri");
 
     // The HTML in the sensor's name was never executed.
     assert_eq!(dialog.browser.eval("window.hacked"), Value::Null);
@@ -262,14 +242,14 @@ fn each_of_two_rules_can_be_edited_paused_and_resumed() {
 #[ignore = "needs chromium"]
 fn condition_in_another_unit_must_be_converted() {
     let mut dialog = DeviceDialog::open_heater();
-    dialog.put(THERMOSTAT, "below 68 until 70, in °F");
+    dialog.put(DAY, "on while house/room below 68 until 70, in °F");
     dialog.wait_for_text(".automations", "below 68 °F (until 70 °F)");
 
-    dialog.browser.click("[aria-label^='Edit: Threshold']");
+    dialog.tap("Edit");
     save_field(&mut dialog, "End value (°C)", "21");
     assert_contains(&dialog.form_error(), "Convert the values");
     save_field(&mut dialog, "Value (°C)", "20");
-    wait_for_value(&dialog.server, THERMOSTAT, "below 20 until 21");
+    wait_for_value(&dialog.server, DAY, "on while house/room below 20 until 21");
 }
 
 fn save_field(dialog: &mut DeviceDialog, label: &str, value: &str) {

@@ -14,7 +14,10 @@ pub(crate) fn with_tip(mut error: clap::Error, program: &str, command: &str) -> 
             let unknown = context(ContextKind::InvalidSubcommand);
             for_command(command, &unknown).or_else(|| from_extensions(command, &unknown))
         }
-        ErrorKind::UnknownArgument => for_flag(command, &context(ContextKind::InvalidArg)),
+        ErrorKind::UnknownArgument => {
+            let unknown = context(ContextKind::InvalidArg);
+            for_flag(command, &unknown).or_else(|| from_extensions(command, &unknown))
+        }
         _ => None,
     };
     let Some(tip) = tip else { return with_extensions_tip(error, command) };

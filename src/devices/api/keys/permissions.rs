@@ -68,7 +68,7 @@ fn read_state(device: &DeviceName) -> Need {
 fn describe_size_limits() -> String {
     format!(
         "at most {COMMAND_BYTES_MAX} bytes to a device key, and {AUTOMATION_BYTES_MAX} bytes to a \
-         rule, a schedule or a wire"
+         rule or a wire"
     )
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn check_reserved(api: &Api, client: &str, need: &Need) -> ApiR
     } else {
         format!(
             "{client} may change a device only through its keys `combine`, `set`, `press`, \
-             `label`, `rule/..`, `schedule` and `wire/..`. Only boards may write {}",
+             `label`, `rule/..` and `wire/..`. Only boards may write {}",
             describe_range(&reserved)
         )
     };

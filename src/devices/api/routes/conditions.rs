@@ -57,9 +57,7 @@ fn problem_condition(
             conditions::LIMIT_UNKNOWN.with(details, fix)
         }
         ControlProblem::Broken(broken) => {
-            let has_named_rules = state.is_some_and(|state| !state.rules.is_empty());
-            conditions::AUTOMATION_BROKEN
-                .with(details, broken_fix(&output, broken, has_named_rules))
+            conditions::AUTOMATION_BROKEN.with(details, broken_fix(&output, broken))
         }
         ControlProblem::RuleBroken(rule, broken) => {
             conditions::AUTOMATION_BROKEN.with(details, rule_fix(&output, rule, broken))
@@ -156,14 +154,10 @@ fn rule_fix(output: &str, rule: &str, broken: &BrokenAutomation) -> String {
     format!("{repair}, or {removal}")
 }
 
-fn broken_fix(output: &str, broken: &BrokenAutomation, has_named_rules: bool) -> String {
+fn broken_fix(output: &str, broken: &BrokenAutomation) -> String {
     let repair = match broken {
-        // Named rules allow no other mode.
-        BrokenAutomation::InvalidCombine(_) if has_named_rules => {
-            return format!("run `solder gpio combine {output} any`");
-        }
         BrokenAutomation::InvalidCombine(_) => {
-            return format!("run `solder gpio combine {output} any` (or `all`, or `latest`)");
+            &format!("remove the mode with `solder gpio automations remove combine {output}`")
         }
         BrokenAutomation::MissingOutput | BrokenAutomation::MissingInput(_) => {
             "add the device again, or remove the automation"

@@ -1,9 +1,8 @@
-//! `gpio automations` and `gpio wires`: list and remove what controls the outputs.
+//! `gpio automations`: lists and removes what controls the outputs.
 //!
 //! Each entry of the list is one key of an output. Its *source*, in the column `INPUT`, is the
-//! input of a wire, `rule NAME`, or one of the words `schedule`, `limit` and `combine`. `gpio
-//! wires` lists only the wires, including thresholds. An *orphan* is an entry whose output no
-//! longer exists.
+//! input of a wire, `rule NAME`, or one of the words `limit`, `schedule` and `combine`. An *orphan*
+//! is an entry whose output no longer exists.
 
 use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer};
@@ -15,9 +14,7 @@ use solder_device_logic::{
 use solder_process::CliResult;
 
 use super::list::filter_board;
-use super::schedule::{self, ScheduleArgs};
-use super::wire::{self, WireArgs};
-use super::{combine, conditions, limit, lookup_stored, output_key, requests, rule, rule_edit};
+use super::{conditions, legacy, limit, lookup_stored, output_key, requests, rule, rule_edit};
 
 pub(super) const SCHEDULE_SOURCE: &str = "schedule";
 pub(super) const LIMIT_SOURCE: &str = "limit";
@@ -26,34 +23,13 @@ pub(super) const COMBINE_SOURCE: &str = "combine";
 pub(super) const ORPHAN_STATUS: &str =
     "the output does not exist. This applies to the next output with its name";
 
-#[derive(Subcommand)]
-pub(crate) enum WiresCommand {
-    /// List wires and thresholds.
-    List(ListArgs),
-    /// Let an input or a sensor switch an output, like 'solder gpio wire'.
-    Add(Box<WireArgs>),
-    /// Remove a wire or a threshold.
-    Remove(RemoveArgs),
-}
-
 /// The commands of `gpio automations`.
 #[derive(Subcommand)]
 pub(crate) enum RulesCommand {
     /// List all automations with their next change.
     List(ListArgs),
-    /// Add a wire, a threshold or a schedule. For a rule, use 'solder gpio rule'.
-    #[command(subcommand)]
-    Add(NewRule),
-    /// Remove a rule, a wire, a threshold, a schedule or a whole limit.
+    /// Remove a rule, a wire or a whole limit.
     Remove(RemoveArgs),
-}
-
-#[derive(Subcommand)]
-pub(crate) enum NewRule {
-    /// Let an input or a sensor switch an output, like 'solder gpio wire'.
-    Wire(Box<WireArgs>),
-    /// Switch an output on during a daily time window, like 'solder gpio schedule'.
-    Schedule(ScheduleArgs),
 }
 
 #[derive(Args)]
@@ -64,26 +40,15 @@ pub(crate) struct ListArgs {
 
 #[derive(Args)]
 pub(crate) struct RemoveArgs {
-    /// The input or sensor, as BOARD/NAME. The words 'schedule', 'limit' and 'combine' select
-    /// those settings of the output, and 'rule NAME' selects a rule.
+    /// The entry's INPUT in the list, such as hall/button, 'rule NAME' or limit.
     pub(super) input: String,
     /// The output, as BOARD/NAME.
     pub(super) output: String,
 }
 
-pub(super) async fn run_wires(command: WiresCommand, session: &Session) -> CliResult {
-    match command {
-        WiresCommand::List(args) => list(&args, Listing::Wires, session).await,
-        WiresCommand::Add(args) => wire::run(*args, session).await,
-        WiresCommand::Remove(args) => remove(&args, session).await,
-    }
-}
-
 pub(super) async fn run(command: RulesCommand, session: &Session) -> CliResult {
     match command {
-        RulesCommand::List(args) => list(&args, Listing::All, session).await,
-        RulesCommand::Add(NewRule::Wire(args)) => wire::run(*args, session).await,
-        RulesCommand::Add(NewRule::Schedule(args)) => schedule::run(args, session).await,
+        RulesCommand::List(args) => list(&args, session).await,
         RulesCommand::Remove(args) => remove(&args, session).await,
     }
 }
@@ -104,16 +69,9 @@ async fn remove(args: &RemoveArgs, session: &Session) -> CliResult {
     let key = output_key::read(output, part, session).await?;
     match key.part {
         KeyPart::Limit => limit::remove(&key, overview, session).await,
-        KeyPart::Combine => combine::remove(&key, overview, session).await,
+        KeyPart::Combine => legacy::remove_mode(&key, overview, session).await,
         _ => rule_edit::remove(&key, overview, session).await,
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Listing {
-    /// Only wires and thresholds, without their status.
-    Wires,
-    All,
 }
 
 pub(super) struct Entry<'a> {
@@ -151,11 +109,9 @@ impl Entry<'_> {
         }
     }
 
-    fn to_json(&self, listing: Listing) -> Value {
+    fn to_json(&self) -> Value {
         let mut item = json!({ "input": self.source(), "output": self.output, "does": self.value });
-        if listing == Listing::All
-            && let Some(progress) = self.progress()
-        {
+        if let Some(progress) = self.progress() {
             item["now"] = json!(progress);
         }
         if self.state.is_none() {
@@ -169,27 +125,24 @@ struct AutomationList {
     /// The boards whose outputs are listed. Their rules may read any device in `overview`.
     selected: Overview,
     overview: Overview,
-    listing: Listing,
 }
 
 impl Serialize for AutomationList {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let entries = entries(&self.selected, self.listing);
-        serializer.collect_seq(entries.iter().map(|entry| entry.to_json(self.listing)))
+        let entries = entries(&self.selected);
+        serializer.collect_seq(entries.iter().map(Entry::to_json))
     }
 }
 
 impl Report for AutomationList {
     fn write_text(&self, output: &mut Output, format: Format) {
         let mut rows = vec![["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned)];
-        for entry in entries(&self.selected, self.listing) {
+        for entry in entries(&self.selected) {
             let status = entry.status(&self.overview);
             let sentence = describe_stored(&entry.part, entry.value);
             rows.push([entry.source(), entry.output.to_owned(), sentence, status]);
         }
 
-        let columns = if self.listing == Listing::All { 4 } else { 3 };
-        let rows: Vec<&[String]> = rows.iter().map(|row| &row[..columns]).collect();
         output.list(&rows, format);
         for note in &self.overview.notes {
             output.single_line(format_args!("Note: {note}"));
@@ -197,13 +150,13 @@ impl Report for AutomationList {
     }
 }
 
-async fn list(args: &ListArgs, listing: Listing, session: &Session) -> CliResult {
+async fn list(args: &ListArgs, session: &Session) -> CliResult {
     let overview = requests::overview(session).await?;
     let selected = filter_board(&overview, args.board.as_deref());
-    session.printer().print(&AutomationList { selected, overview, listing })
+    session.printer().print(&AutomationList { selected, overview })
 }
 
-pub(super) fn entries(overview: &Overview, listing: Listing) -> Vec<Entry<'_>> {
+pub(super) fn entries(overview: &Overview) -> Vec<Entry<'_>> {
     let mut entries = Vec::new();
     for (output, state) in &overview.devices {
         let mode = state.combine.iter().map(|value| (KeyPart::Combine, value));
@@ -211,10 +164,6 @@ pub(super) fn entries(overview: &Overview, listing: Listing) -> Vec<Entry<'_>> {
         for (part, value) in state.automation_keys().chain(mode).chain(limit) {
             entries.push(Entry { part, output, value, state: Some(state) });
         }
-    }
-    if listing == Listing::Wires {
-        entries.retain(|entry| entry.part.input().is_some());
-        return entries;
     }
 
     for orphan in &overview.orphans {

@@ -14,12 +14,12 @@ use crate::suggestions::quote;
 #[derive(Args)]
 #[group(id = "conditions", multiple = false, conflicts_with_all = ["pause", "resume"])]
 pub(super) struct ConditionArgs {
-    /// Apply the rule only while a condition is true, for example 'attic/window off', 'bath/floor
+    /// Apply the wire only while a condition is true, for example 'attic/window off', 'bath/floor
     /// below 28 until 30' or 'sunset to 23:00'. Repeat the flag for more conditions. Without it, an
-    /// existing rule keeps its conditions.
+    /// existing wire keeps its conditions.
     #[arg(long = "while", value_name = "CONDITION")]
     phrases: Vec<String>,
-    /// Remove all conditions from the rule.
+    /// Remove all conditions from the wire.
     #[arg(long)]
     no_while: bool,
 }
@@ -29,7 +29,7 @@ impl ConditionArgs {
         self.no_while || !self.phrases.is_empty()
     }
 
-    /// Returns a rule's conditions after an edit. Without a flag, the rule keeps those in `stored`.
+    /// Returns a wire's conditions after an edit. Without a flag, the wire keeps those in `stored`.
     pub(super) async fn apply(
         &self,
         stored: Vec<RuleCondition>,

@@ -7,12 +7,12 @@
 //! rules and limits through `output_key`.
 
 mod automations;
-mod combine;
 mod conditions;
 mod corrections;
 mod define;
 mod get;
 mod history;
+mod legacy;
 mod limit;
 mod list;
 mod output_key;
@@ -21,7 +21,6 @@ mod requests;
 mod response;
 mod rule;
 mod rule_edit;
-mod schedule;
 mod set;
 mod short_names;
 mod since;
@@ -37,7 +36,7 @@ use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Level, Overview, 
 use solder_device_runtime::{parse_device_name, resolve_device};
 use solder_process::{CliError, CliResult, ErrorCode};
 
-use self::automations::{ListArgs, RulesCommand, WiresCommand};
+use self::automations::{ListArgs, RulesCommand};
 use self::response::{CancelReport, PressReport};
 use crate::definitions::meaning;
 
@@ -213,22 +212,17 @@ pub(crate) enum GpioCommand {
     Limit(limit::LimitArgs),
     /// Let a button or another device switch an output on any board
     ///
-    /// With --toggle or --set, each press of the button sends a command. The other kinds of wires
-    /// are older forms of 'solder gpio rule'.
+    /// By default, the wire is a follow wire: the output has the level of the input. With several
+    /// follow wires or rules, the output is on while any of them wants that. With --toggle or
+    /// --set, each press of the button sends a command instead. For a sensor, a time or a delay,
+    /// use 'solder gpio rule'.
     ///
-    /// By default, the wire is a follow wire: the output has the level of the input. An output
-    /// with several --hold wires stays on until all their times have expired. Repeating the command
-    /// replaces the wire, and resumes it if it was paused. It keeps the wire's conditions, and
-    /// warns about each safety option that you have not repeated.
+    /// Repeating the command replaces the wire, and resumes it if it was paused. It keeps the
+    /// wire's conditions, and warns about each safety option that you have not repeated.
     ///
     /// A long press lasts 0.8 seconds. In a double press, the second press starts within 0.4
     /// seconds of the first one's end. A short press is neither, so its wire acts 0.4 seconds after
     /// the release. Use short-press if the button also has a long-press or double-press wire.
-    ///
-    /// Between its two values, a threshold keeps requesting the same level, even after a restart.
-    /// A new threshold requests off there. --min-off also applies after a restart, a failsafe or a
-    /// limit. A condition or an unknown sensor switches the output off without waiting for
-    /// --min-on.
     ///
     /// The output of a follow wire goes off when the input is unknown, when you pause or remove the
     /// wire, and when Solder stops. With --if-unknown hold, only a pause or a removal does that.
@@ -236,7 +230,7 @@ pub(crate) enum GpioCommand {
     /// The command rejects a cycle of wires, and a cycle of conditions in which an output undoes
     /// its own change. Outputs may exclude each other: give each of them --while 'OTHER off'.
     Wire(wire::WireArgs),
-    /// List all rules, limits and buttons
+    /// List all rules, limits and wires
     ///
     /// Without a command, lists everything that controls the outputs, with its status and its next
     /// change. Times are in the time zone of the output's board.
@@ -257,44 +251,6 @@ pub(crate) enum GpioCommand {
         /// Hold the button down for this time.
         #[arg(long = "for", value_name = "DURATION", default_value = "200ms", value_parser = values::duration)]
         held: Duration,
-    },
-    /// Switch an output on during a daily time window (an older form of 'rule')
-    ///
-    /// Run the command again to add more windows. An output can have 24 windows, and its conditions
-    /// apply to all of them. For a window with its own conditions, use 'solder gpio rule'.
-    ///
-    /// A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset. Sunrise and sunset can
-    /// have an offset of up to 6 hours.
-    ///
-    /// A window such as '22:00 to 06:00', 'sunset to 02:00', '23:00 to sunrise' or 'sunset to
-    /// sunrise' ends on the next day. So does a window from sunrise to a time before 04:00, unless
-    /// that time is still ahead when the window starts. Other windows with sunrise or sunset end on
-    /// the same day. For example, 'sunset to 21:00' does not open if the sun sets after 21:00.
-    ///
-    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change. A
-    /// window that lies wholly in that hour does not open. When the clocks go back, a time that
-    /// occurs twice counts only the first time.
-    ///
-    /// Under the midnight sun, windows from sunset or to sunrise do not open, and 'sunrise to
-    /// sunset' is always open. In the polar night, windows from sunrise or to sunset do not open.
-    /// In other windows, both events then mean solar noon, so 'sunset to sunrise' is always open.
-    Schedule(schedule::ScheduleArgs),
-    /// Choose how wires and a schedule combine (not needed with 'rule')
-    ///
-    /// Without a mode, prints the current mode. An output with named rules can only have 'any'.
-    ///
-    /// With 'latest', a wire or a schedule takes over from a threshold for one hour at most. When
-    /// the timer of a --hold wire expires, the output stays on if a threshold or the schedule wants
-    /// it on. Changing from 'latest' to another mode ends the override of a plain 'on'.
-    Combine(combine::CombineArgs),
-    /// List only wires and thresholds (an older form of 'automations')
-    ///
-    /// Without a command, lists them.
-    Wires {
-        #[command(subcommand)]
-        command: Option<WiresCommand>,
-        #[command(flatten)]
-        list: ListArgs,
     },
 }
 
@@ -337,12 +293,7 @@ pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResul
         }
         GpioCommand::Rule(args) => rule::run(args, session).await,
         GpioCommand::Wire(args) => wire::run(args, session).await,
-        GpioCommand::Schedule(args) => schedule::run(args, session).await,
         GpioCommand::Limit(args) => limit::run(args, session).await,
-        GpioCommand::Combine(args) => combine::run(args, session).await,
-        GpioCommand::Wires { command, list } => {
-            automations::run_wires(command.unwrap_or(WiresCommand::List(list)), session).await
-        }
         GpioCommand::Automations { command, list } => {
             automations::run(command.unwrap_or(RulesCommand::List(list)), session).await
         }
@@ -377,7 +328,7 @@ fn is_orphan(name: &str, overview: &Overview) -> bool {
     overview.orphans.iter().any(|orphan| orphan.output == name)
 }
 
-/// The error for a rule, limit or mode that does not suit its devices.
+/// The error for a rule or limit that does not suit its devices.
 fn rejected(error: WiringError) -> CliError {
     CliError::other(error).with_code(ErrorCode::Rejected)
 }

@@ -11,7 +11,7 @@ use solder_device_logic::{
 };
 use solder_process::{CliError, CliResult, ErrorCode, store};
 
-use super::{combine, corrections, rejected};
+use super::{corrections, legacy, rejected};
 
 pub(super) async fn read(
     output: DeviceName,
@@ -56,10 +56,10 @@ pub(super) fn plan(key: &OutputKey, value: Option<&str>, overview: &Overview) ->
         EditError::Syntax(AutomationError::TooManyConditions) if key.part == KeyPart::Limit => {
             rejected(WiringError::TooManyConditions)
         }
-        EditError::Syntax(error) => CliError::usage(error),
+        EditError::Syntax(_) | EditError::Mode => CliError::usage(&error),
         EditError::Wiring(error @ WiringError::DependsOnMode { .. }) => {
             let state = overview.devices.get(&key.output.to_string());
-            let advice = state.map(|state| combine::replacement_advice(&key.output, state));
+            let advice = state.map(|state| legacy::replacement_advice(&key.output, state));
             let advice = advice.unwrap_or_default();
             rejected(error.clone()).map_message(|message| format!("{message}.\n{advice}"))
         }

@@ -12,7 +12,7 @@ use solder_device_logic::{
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
-use super::automations::{self, Entry, Listing};
+use super::automations::{self, Entry};
 use super::rule_edit::{self, ChangeArgs};
 use super::{conditions, is_orphan, lookup, lookup_stored, output_key, output_state, requests};
 
@@ -35,7 +35,7 @@ pub(crate) struct RuleArgs {
     if_unknown: Option<IfUnknown>,
     #[command(flatten)]
     change: ChangeArgs,
-    /// `gpio wire` has these flags, so they get an error that names their replacement.
+    /// Users expect these flags here, so they get an error that names the settings.
     #[arg(long = "min-on", alias = "min-off", hide = true)]
     minimum_times: Vec<String>,
 }
@@ -179,7 +179,7 @@ impl Report for RuleList<'_> {
 
 /// Prints all rules, the rules of one output, or one rule.
 fn list(args: &RuleArgs, overview: &Overview, session: &Session) -> CliResult {
-    let mut entries = automations::entries(overview, Listing::All);
+    let mut entries = automations::entries(overview);
     if let Some(output) = &args.output {
         select(&mut entries, output, args.name.as_deref(), overview)?;
     }
@@ -190,7 +190,7 @@ fn list(args: &RuleArgs, overview: &Overview, session: &Session) -> CliResult {
     let is_unlisted = |entry: &Entry| !matches!(entry.part, KeyPart::Rule(_) | KeyPart::Combine);
     session.hint_if(
         entries.iter().any(is_unlisted),
-        "Note: limits, wires or schedules also apply. `solder gpio automations` lists them.",
+        "Note: limits or other automations also apply. `solder gpio automations` lists them.",
     );
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! Stores or removes one `Automation`, and explains the result.
-//! `gpio rule`, `gpio wire` and `gpio schedule` share these steps.
+//! `gpio rule` and `gpio wire` share these steps.
 
 use clap::Args;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use solder_device_logic::{
 };
 use solder_process::{CliError, CliResult, ErrorCode};
 
-use super::{combine, conditions, lookup, lookup_stored, output_key, output_state, windows};
+use super::{conditions, legacy, lookup, lookup_stored, output_key, output_state, windows};
 use crate::suggestions::command_for;
 
 #[derive(Args)]
@@ -50,13 +50,8 @@ struct RuleReport<'a> {
     does: Option<&'a str>,
     removed: bool,
     paused: bool,
-    /// The rule competes with another rule, and the user has not chosen how they combine.
-    needs_combine: bool,
     #[serde(skip)]
     key: &'a OutputKey,
-    /// The mode that the user has chosen at the prompt.
-    #[serde(skip)]
-    chosen_mode: Option<Combine>,
 }
 
 impl<'a> RuleReport<'a> {
@@ -68,9 +63,7 @@ impl<'a> RuleReport<'a> {
             does,
             removed: does.is_none(),
             paused: false,
-            needs_combine: false,
             key,
-            chosen_mode: None,
         }
     }
 }
@@ -97,9 +90,6 @@ impl Report for RuleReport<'_> {
             }
             None => output.line(format_args!("{source} no longer switches {device}")),
         }
-        if let Some(mode) = self.chosen_mode {
-            output.line(combine::describe_mode(device, mode));
-        }
     }
 }
 
@@ -118,11 +108,12 @@ pub(super) fn stored_conditions(key: &OutputKey) -> Vec<RuleCondition> {
 
 /// Deletes the rule, and prints the result.
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
-    let changed = output_key::commit(&output_key::plan(key, None, overview)?, session).await?;
+    let plan = output_key::plan(key, None, overview)?;
+    let changed = output_key::commit(&plan, session).await?;
     session.printer().print_change(&RuleReport::new(key, None), changed)?;
 
-    if changed && !stored(key).is_ok_and(|automation| automation.is_button()) {
-        combine::note_mode(key, None, overview);
+    if changed && !plan.stores_any && !stored(key).is_ok_and(|automation| automation.is_button()) {
+        legacy::note_mode(key, None, overview);
     }
     warn_if_level_remains(key, overview);
     Ok(())
@@ -154,35 +145,22 @@ pub(super) async fn set_paused(
     write(key, &automation, overview, session).await
 }
 
-/// Validates and stores the automation, and prints the result. If it competes with the output's
-/// other rules, asks how they combine, or lists them if there is no answer.
+/// Validates and stores the automation, and prints the result.
 pub(super) async fn write(
     key: &OutputKey,
     automation: &Automation,
     overview: &Overview,
     session: &Session,
 ) -> CliResult {
-    let output = &key.output;
     let text = automation.to_string();
-    let mut plan = output_key::plan(key, Some(&text), overview)?;
-
-    let mode = if plan.needs_mode { combine::ask(output)? } else { None };
-    if let Some(mode) = mode {
-        plan.choose_mode(mode);
-    }
+    let plan = output_key::plan(key, Some(&text), overview)?;
     let changed = output_key::commit(&plan, session).await?;
 
-    let report = RuleReport {
-        paused: automation.is_paused,
-        needs_combine: plan.needs_mode,
-        chosen_mode: mode,
-        ..RuleReport::new(key, Some(&text))
-    };
+    let report = RuleReport { paused: automation.is_paused, ..RuleReport::new(key, Some(&text)) };
     session.printer().print_change(&report, changed)?;
 
-    let is_new_or_paused = key.value.is_none() || automation.is_paused;
-    if plan.needs_mode || (is_new_or_paused && mode.is_none() && !automation.is_button()) {
-        combine::note_mode(key, Some(&text), overview);
+    if !automation.is_button() && !plan.stores_any {
+        legacy::note_mode(key, Some(&text), overview);
     }
     if let (Some(invalid), Err(_)) = (&key.value, stored(key)) {
         errln!("Warning: this replaces {invalid:?}, which was invalid.");

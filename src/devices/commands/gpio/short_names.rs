@@ -11,10 +11,7 @@ use solder_cli::Session;
 use solder_device_logic::{DeviceName, Overview};
 use solder_process::{CliError, CliResult};
 
-use super::automations::{
-    COMBINE_SOURCE, LIMIT_SOURCE, NewRule, RulesCommand, SCHEDULE_SOURCE, WiresCommand,
-};
-use super::wire::WireArgs;
+use super::automations::{COMBINE_SOURCE, LIMIT_SOURCE, RulesCommand, SCHEDULE_SOURCE};
 use super::{GpioCommand, own_board, requests};
 
 pub(super) async fn expand(command: &mut GpioCommand, session: &Session) -> CliResult {
@@ -103,24 +100,11 @@ fn device_arguments(command: &mut GpioCommand) -> Vec<&mut String> {
         | GpioCommand::Press { device, .. } => vec![device],
         GpioCommand::Set(args) => args.devices_mut(),
         GpioCommand::Rule(args) => Vec::from_iter(&mut args.output),
-        GpioCommand::Wire(args) => wire_arguments(args),
-        GpioCommand::Schedule(args) => vec![&mut args.output],
+        GpioCommand::Wire(args) => vec![&mut args.input, &mut args.output],
         GpioCommand::Limit(args) => Vec::from_iter(&mut args.output),
-        GpioCommand::Combine(args) => vec![&mut args.output],
-        GpioCommand::Wires { command, .. } => match command {
-            Some(WiresCommand::Add(args)) => wire_arguments(args),
-            Some(WiresCommand::Remove(args)) => vec![&mut args.input, &mut args.output],
-            Some(WiresCommand::List(_)) | None => Vec::new(),
-        },
         GpioCommand::Automations { command, .. } => match command {
-            Some(RulesCommand::Add(NewRule::Wire(args))) => wire_arguments(args),
-            Some(RulesCommand::Add(NewRule::Schedule(args))) => vec![&mut args.output],
             Some(RulesCommand::Remove(args)) => vec![&mut args.input, &mut args.output],
             Some(RulesCommand::List(_)) | None => Vec::new(),
         },
     }
-}
-
-fn wire_arguments(args: &mut WireArgs) -> Vec<&mut String> {
-    vec![&mut args.input, &mut args.output]
 }

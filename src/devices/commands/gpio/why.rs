@@ -149,8 +149,7 @@ impl Explanation<'_> {
     fn label(&self, priority: Priority, name: &str) -> String {
         let decides = self.control.as_ref().is_some_and(|control| control.decided_by == priority);
         let marker = if decides { "->" } else { "  " };
-        let has_only_one_mode = !self.state.rules.is_empty() && self.state.mode() == Combine::Any;
-        if priority != Priority::Rules || has_only_one_mode {
+        if priority != Priority::Rules || self.state.mode() == Combine::Any {
             return format!("{marker} {name}");
         }
 

@@ -1,4 +1,4 @@
-//! Warns if the time windows of a stored rule or schedule will not work as written.
+//! Warns if the time windows of a stored rule will not work as written.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(super) async fn warn(
 
     let longest_on = output_state(output, overview).ok().and_then(|state| state.longest_on_ms);
     if let Some(longest_on) = longest_on.map(Duration::from_millis) {
-        warn_if_cut_short(output, &automation.form, &windows, longest_on);
+        warn_if_cut_short(output, &windows, longest_on);
     }
 
     if within(CLOCK_TIMEOUT, needs_clock(key, session)).await == Some(true) {
@@ -46,13 +46,10 @@ pub(super) async fn warn(
 }
 
 fn windows_of(automation: &Automation) -> Vec<&Window> {
-    match &automation.form {
-        Form::Schedule(windows) => windows.iter().collect(),
-        Form::Named(_) => {
-            automation.conditions.iter().filter_map(RuleCondition::windows).flatten().collect()
-        }
-        Form::Wire(_) | Form::Threshold(_) => Vec::new(),
+    if !matches!(automation.form, Form::Named(_)) {
+        return Vec::new();
     }
+    automation.conditions.iter().filter_map(RuleCondition::windows).flatten().collect()
 }
 
 /// Whether a window is longer than `longest-on`.
@@ -63,19 +60,15 @@ enum Overrun {
     Always,
 }
 
-fn warn_if_cut_short(output: &DeviceName, form: &Form, windows: &[&Window], longest_on: Duration) {
+fn warn_if_cut_short(output: &DeviceName, windows: &[&Window], longest_on: Duration) {
     let overrun = |window: &Window| match length(window) {
         Some(length) if length > longest_on => Overrun::Always,
         Some(_) => Overrun::Never,
         None => Overrun::DependsOnSeason,
     };
 
-    // A schedule needs any of its windows, and a rule needs all.
-    let decisive = match form {
-        Form::Schedule(_) => windows.iter().max_by_key(|window| overrun(window)),
-        _ => windows.iter().min_by_key(|window| overrun(window)),
-    };
-    let Some(window) = decisive else { return };
+    // A rule needs all of its windows, so the shortest decides.
+    let Some(window) = windows.iter().min_by_key(|window| overrun(window)) else { return };
 
     let verb = match overrun(window) {
         Overrun::Never => return,

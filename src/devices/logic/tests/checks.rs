@@ -74,7 +74,7 @@ fn reports_keys_that_cannot_work() {
     for (key, value, expected) in [
         ("new/a/wire/new/gone", "toggle", "an automation needs new/gone, which does not exist"),
         ("new/a/wire/gone/door", "follow", "the board gone does not exist"),
-        ("new/a/wire/new/temp", "follow", "needs a threshold"),
+        ("new/a/wire/new/temp", "follow", "cannot be wired"),
         ("new/a/wire/new/b", "toggle on long-press", "no short, long or double presses"),
         ("new/a/wire/new/a", "follow", "cycle (loop): new/a -> new/a"),
         ("new/a/schedule", "sunset to 23:00", "needs its location"),

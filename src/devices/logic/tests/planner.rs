@@ -103,3 +103,47 @@ fn a_wire_to_a_momentary_output_has_no_if_unknown() {
     let error = overview.plan(&key, Edit::Put("follow if-unknown off")).unwrap_err();
     assert_eq!(error, WiringError::MomentaryWithIfUnknown(key.output).into());
 }
+
+/// Plans a follow wire from `house/door` to the pump, which has these keys.
+fn plan_wire(keys: &[(KeyPart, &str)]) -> Result<Plan, EditError> {
+    let mut overview = house();
+    for (part, value) in keys {
+        store(&mut overview, part.clone(), Some(value));
+    }
+
+    let part = KeyPart::Wire(device("house/door"));
+    let stored = keys.iter().find(|(stored, _)| *stored == part).map(|(_, value)| *value);
+    let key = store(&mut overview, part, stored);
+    overview.plan(&key, Edit::Put("follow if-unknown off"))
+}
+
+#[test]
+fn a_new_wire_combines_with_any_or_is_rejected() {
+    let same = |value| (KeyPart::Wire(device("house/door")), value);
+    let other = |value| (KeyPart::Wire(device("house/bell")), value);
+    let schedule = || (KeyPart::Schedule, "01:00 to 02:00");
+    let all = || (KeyPart::Combine, "all");
+
+    // `None` means that the wire is rejected.
+    for (keys, stores_any) in [
+        (vec![], Some(false)),
+        (vec![other("toggle")], Some(false)),
+        (vec![other("follow")], Some(true)),
+        (vec![other("paused follow")], Some(true)),
+        (vec![other("follow"), same("toggle")], Some(true)),
+        (vec![all()], Some(true)),
+        (vec![other("follow"), same("follow")], Some(false)),
+        (vec![all(), same("hold 2m")], Some(false)),
+        (vec![all(), other("follow")], None),
+        (vec![schedule(), other("follow")], None),
+    ] {
+        assert_eq!(plan_wire(&keys).ok().map(|plan| plan.stores_any), stores_any, "{keys:?}");
+    }
+}
+
+#[test]
+fn a_first_wire_fails_if_another_is_added_before_its_commit() {
+    let txn = plan_wire(&[]).unwrap().txn();
+
+    assert!(txn.compare.iter().any(|compare| &*compare.range.key == b"devices/house/pump/wire/"));
+}

@@ -218,8 +218,9 @@ fn may_change_implied_mode(output: &DeviceName, changes: &[Change], stored: &Sto
     let start = output.key(&KeyPart::State);
     let nearby = stored.range(start.clone()..).take_while(|(key, _)| key.starts_with(&start));
     let keys = nearby.map(|(key, _)| key).chain(changes.iter().map(|change| &change.key));
-    let has_older_forms = keys.filter_map(|key| DeviceName::from_key(key)).any(|(device, part)| {
-        device == *output && matches!(part, KeyPart::Wire(_) | KeyPart::Schedule)
-    });
-    adds_or_deletes_rule && has_older_forms
+    let has_unnamed_rules =
+        keys.filter_map(|key| DeviceName::from_key(key)).any(|(device, part)| {
+            device == *output && matches!(part, KeyPart::Wire(_) | KeyPart::Schedule)
+        });
+    adds_or_deletes_rule && has_unnamed_rules
 }

@@ -1,7 +1,7 @@
 //! Suggests what a misspelled key under `devices/` was meant to be.
 
-/// What may follow `devices/BOARD/DEVICE/` in an export file.
-const PARTS: [&str; 6] = ["label", "limit", "rule/NAME", "schedule", "combine", "wire/BOARD/INPUT"];
+/// What a user may write after `devices/BOARD/DEVICE/` in an export file.
+const PARTS: [&str; 4] = ["label", "limit", "rule/NAME", "wire/BOARD/INPUT"];
 
 /// Allows one wrong letter, or two letters that are missing or extra.
 const DIFFERENCE_MAX: usize = 2;

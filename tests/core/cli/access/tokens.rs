@@ -66,12 +66,12 @@ fn a_token_for_one_device_can_schedule_only_that_device() {
     server.cli().ok("gpio set kitchen/GPIO18 off");
     let guest = server.cli().endpoint(create_token_for_prefix(&server, "devices/kitchen/GPIO17"));
 
-    guest.ok("gpio schedule kitchen/GPIO17 --from 18:00 --to 19:00");
-    guest.fails("gpio schedule kitchen/GPIO18 --from 18:00 --to 19:00");
+    guest.ok("gpio rule kitchen/GPIO17 evening --while 18:00-19:00");
+    guest.fails("gpio rule kitchen/GPIO18 evening --while 18:00-19:00");
 
     let keys = server.cli().ok("get devices/ --prefix --keys-only");
-    assert_contains(&keys, "GPIO17/schedule");
-    assert!(!keys.contains("GPIO18/schedule"), "{keys}");
+    assert_contains(&keys, "GPIO17/rule/evening");
+    assert!(!keys.contains("GPIO18/rule/evening"), "{keys}");
 }
 
 /// An error about a flag usually quotes the flag's value.

@@ -268,14 +268,7 @@ const DEVICE_STEPS: &[Step] = &[
     Client("gpio pulse kitchen/door"),
     Client("gpio press kitchen/button"),
     Client("gpio wire kitchen/button kitchen/lamp"),
-    Client("gpio wires list"),
-    Client("gpio wires remove kitchen/button kitchen/lamp"),
-    Client("gpio wires add kitchen/button kitchen/lamp"),
     Client("gpio automations remove kitchen/button kitchen/lamp"),
-    Client("gpio automations add wire kitchen/button kitchen/lamp"),
-    Client("gpio combine kitchen/lamp any"),
-    Client("gpio schedule kitchen/lamp --from 18:00 --to 23:00"),
-    Client("gpio automations add schedule kitchen/lamp --from 19:00 --to 23:00"),
     Client("gpio rule kitchen/lamp pressed --while 'kitchen/button on'"),
     Client("gpio rule"),
     Client("gpio automations list"),
@@ -365,7 +358,7 @@ fn every_command_has_a_step_or_an_exemption() {
     let commands = solder_cli::checks::leaf_commands(&crate::program::SOLDER);
 
     for command in &commands {
-        // The trailing spaces keep a step for `gpio wires` from counting for `gpio wire`.
+        // The trailing spaces keep a step for `check-config` from counting for `check`.
         let prefix = format!("{command} ");
         let has_step = steps.iter().any(|step| format!("{} ", step.line()).starts_with(&prefix));
         let is_exempt = EXEMPTIONS.iter().any(|(exempt, _)| exempt == command);

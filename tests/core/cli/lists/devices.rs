@@ -107,32 +107,24 @@ fn listing_an_unknown_board_names_the_known_boards() {
 fn automations_are_listed_added_and_removed() {
     let server = server_with_lamp_and_button();
     let cli = server.cli();
-    let wait_for_wires = |count| wait_for_list_size(&cli, List::new("gpio wires list"), count);
     let wait_for_automations =
         |count| wait_for_list_size(&cli, List::new("gpio automations list"), count);
-    wait_for_wires(0);
     wait_for_automations(0);
     assert_eq!(cli.ok("gpio automations list"), "INPUT  OUTPUT  RULE  STATUS\n");
 
-    cli.ok("device wires add hall/button hall/lamp --toggle");
-    cli.ok("device automations add schedule hall/lamp --from 18:00 --to 23:00");
-    wait_for_wires(1);
+    cli.ok("device wire hall/button hall/lamp --toggle");
+    cli.ok("device rule hall/lamp evening --while 18:00-23:00");
     wait_for_automations(2);
 
     // The verb is optional, and a board's name filters the list.
-    assert_eq!(list_size(&cli, List::new("gpio wires")), ListSize::of(1));
-    assert_eq!(list_size(&cli, List::new("gpio wires hall")), ListSize::of(1));
-    assert_eq!(list_size(&cli, List::new("gpio wires shed")), ListSize::of(0));
+    assert_eq!(list_size(&cli, List::new("gpio automations")), ListSize::of(2));
+    assert_eq!(list_size(&cli, List::new("gpio automations hall")), ListSize::of(2));
+    assert_eq!(list_size(&cli, List::new("gpio automations shed")), ListSize::of(0));
     assert_eq!(list_size(&cli, List::new("gpio automations ls shed")), ListSize::of(0));
 
-    cli.ok("device wires rm hall/button hall/lamp");
-    cli.ok("device automations remove schedule hall/lamp");
-    wait_for_wires(0);
+    cli.ok("device automations rm hall/button hall/lamp");
+    cli.ok("device automations remove 'rule evening' hall/lamp");
     wait_for_automations(0);
-
-    cli.ok("device automations add wire hall/button hall/lamp");
-    wait_for_wires(1);
-    wait_for_automations(1);
 }
 
 #[test]
@@ -142,7 +134,7 @@ fn only_a_malformed_device_name_is_a_usage_error() {
 
     // These names lack the board.
     cli.fails_with(EXIT_BAD_ARGUMENTS, "gpio get lamp");
-    cli.fails_with(EXIT_BAD_ARGUMENTS, "gpio wires remove button hall/lamp");
+    cli.fails_with(EXIT_BAD_ARGUMENTS, "gpio automations remove button hall/lamp");
 
     // This name is well-formed, but the device does not exist.
     cli.fails("gpio get shed/lamp");

@@ -44,8 +44,7 @@ const SIMPLE_LISTS: [(List, &str); 10] = [
 ];
 
 /// The list commands that have their own tests in this module.
-const OTHER_LISTS: [&str; 5] =
-    ["alarm list", "member list", "gpio list", "gpio wires list", "gpio automations list"];
+const OTHER_LISTS: [&str; 4] = ["alarm list", "member list", "gpio list", "gpio automations list"];
 
 #[derive(Debug, PartialEq)]
 struct ListSize {

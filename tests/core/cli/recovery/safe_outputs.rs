@@ -187,10 +187,9 @@ fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
         start_joining_board(&shed, "tank", "[devices.level]\nsensor-command = '/bin/echo 15'\n");
     switch(&shed, &["lamp", "plug", "valve"], "on");
 
-    // In the backup, the tank's low level keeps the pump on. The wire is a rule that switches the
-    // pump on below a reading of 20, and off at 30.
+    // In the backup, the tank's low level keeps the pump on.
     wait_for_value(&shed, "devices/tank/level", "15");
-    shed.cli().ok("gpio wire tank/level shed/pump --below 20 --until 30");
+    shed.cli().ok("gpio rule shed/pump control --while 'tank/level below 20 until 30'");
     wait_for_value(&shed, "devices/shed/pump", "on");
     let backup = save_backup(&shed, "backup");
     tank.systemctl("stop");

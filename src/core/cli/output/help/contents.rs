@@ -76,10 +76,6 @@ fn with_added(mut core: Vec<&'static str>, added: Vec<&'static str>) -> Vec<&'st
     core
 }
 
-pub(super) fn is_older_form(command: &str) -> bool {
-    Program::running().listed(|outline| outline.older_forms).any(|&older| older == command)
-}
-
 /// The flags that `-h` shows, for a command that has too many for one screen.
 pub(crate) fn everyday_flags(command: &str) -> Option<Vec<&'static str>> {
     let mut flags = added_under(command, |outline| outline.everyday_flags);
@@ -130,7 +126,6 @@ pub(crate) fn examples(name: &str, command: &clap::Command) -> Vec<String> {
 
     let mut remaining: Vec<String> =
         command.get_subcommands().map(|inner| full_name(name, inner.get_name())).collect();
-    remaining.retain(|inner| !is_older_form(inner));
 
     let mut firsts = Vec::new();
     for line in lines {

@@ -76,7 +76,7 @@ impl Writer {
         self.page.lines(&format!("Usage: {program} [OPTIONS] <COMMAND>"));
 
         if self.is_etcdctl() {
-            self.page.list("Commands", &subcommand_entries("", tree));
+            self.page.list("Commands", &subcommand_entries(tree));
         } else {
             for (heading, names) in contents::common_commands() {
                 let commands = names.iter().filter_map(|name| tree.find_subcommand(name));
@@ -128,7 +128,7 @@ impl Writer {
             None => self.page.text(&about(&command)),
         }
         self.page.lines(&command.render_usage().to_string());
-        self.page.list("Commands", &subcommand_entries(name, &command));
+        self.page.list("Commands", &subcommand_entries(&command));
         self.arguments(name, &command);
 
         if let Some(notes) = command.get_after_help() {
@@ -180,10 +180,6 @@ impl Writer {
                 None => "details",
             };
             hints.push(format!("Run '{program} {name} --help' for {rest}."));
-        }
-        let mut inner_names = command.get_subcommands().map(Command::get_name);
-        if inner_names.any(|inner| contents::is_older_form(&full_name(name, inner))) {
-            hints.push(format!("Run '{program} help --all' to list the older forms of rules."));
         }
         if command.get_arguments().any(|flag| is_client_option(flag) && !flag.is_hide_set()) {
             hints.push(self.client_options_hint());
@@ -282,9 +278,8 @@ fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|inner| !inner.is_hide_set() && inner.get_name() != "help")
 }
 
-fn subcommand_entries(name: &str, command: &Command) -> Vec<Entry> {
+fn subcommand_entries(command: &Command) -> Vec<Entry> {
     visible_subcommands(command)
-        .filter(|inner| !contents::is_older_form(&full_name(name, inner.get_name())))
         .map(|inner| command_entry(inner.get_name().to_owned(), inner))
         .collect()
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use solder_base::types::Revision;
 
 use super::alarm::Alarm;
-use super::legacy::{WireRequest, WireRunner, translate};
+use super::legacy::translate;
 use super::rule_runner::{Progress, RuleRunner};
+use super::wire_runner::{WireRequest, WireRunner};
 use crate::controller::common::{Cause, Deadlines, Note, Observation, Origin, Timing};
 use crate::controller::conditions::{ConditionList, Owner, Readings, Truth, WallClock};
 use crate::controller::driver::DriverState;
@@ -29,7 +30,7 @@ pub(crate) struct RuleChange {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Runner {
-    /// A wire acts on each edge of its input. `legacy` explains why.
+    /// A wire acts on each edge of its input. `wires` explains why.
     Wire(WireRunner),
     /// Any other rule depends only on its conditions.
     Rule(RuleRunner),

@@ -3,8 +3,8 @@
 //! A *rule* wants a level while all its conditions hold. [`RuleSet`] combines the rules into one
 //! *result*: the highest level that any rule wants. The rule that it comes from is its *source*.
 //!
-//! `legacy` has everything that only the older forms of rules need. It translates some of them
-//! into rules, and answers the questions that depend on how they combine.
+//! `legacy` runs thresholds, schedules and hold wires, and answers the questions that depend on an
+//! output's combine mode.
 //!
 //! A *value rule* compares a value, as a thermostat does. A plain command overrules it for at most
 //! [`OVERRIDE_MAX`].
@@ -17,6 +17,8 @@ mod min_times;
 mod resume;
 mod rule_runner;
 mod stored;
+mod wire_runner;
+mod wires;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,8 +26,8 @@ use std::time::Duration;
 pub(super) use self::automation::{RuleChange, RunningAutomation};
 pub(super) use self::editing::Edits;
 use self::legacy::LegacyState;
-pub(super) use self::legacy::WireRequest;
 pub(super) use self::stored::{IgnoredAutomation, StoredAutomations};
+pub(super) use self::wire_runner::WireRequest;
 use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::controller::conditions::{Readings, WallClock};
 use crate::controller::driver::DriverState;

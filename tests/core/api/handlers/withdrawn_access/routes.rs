@@ -282,8 +282,7 @@ fn web_ui() -> Vec<Route> {
         http(Permission, Current, r#"POST /page/delete {"key":"61","revision":1}"#),
         http(Login, Local, r#"POST /page/qr {"text":"a"}"#),
         http(Permission, CurrentUnlessCutOff, r#"POST /page/device {"board":"BOARD","name":"GPIO17","value":"on"}"#),
-        http(Permission, Local, r#"POST /page/automation {"output":"BOARD/GPIO17","source":"schedule"}"#),
-        http(Permission, Current, r#"POST /page/rule {"output":"BOARD/GPIO17","action":"combine","mode":"any"}"#),
+        http(Permission, Current, r#"POST /page/rule {"output":"BOARD/GPIO17","action":"remove","shown":{"source":"rule a","value":""}}"#),
         http(Permission, Current, "POST /page/services/victim/drain"),
     ]
 }

@@ -68,7 +68,7 @@ fn a_thermostat_and_local_commands_work_throughout_a_repair() {
     let hold = hold_copies(&mut cluster, 0);
     restart(&mut cluster, 0);
     let cli = cluster.cli(0);
-    cli.retry("gpio wire m0/temp m0/heater --below 20 --until 21");
+    cli.retry("gpio rule m0/heater control --while 'm0/temp below 20 until 21'");
     for output in ["m0/lamp", "m0/fan"] {
         cli.retry(["gpio", "set", output, "on"]);
         wait_for_state(&cluster, output, "on");

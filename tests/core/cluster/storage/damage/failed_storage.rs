@@ -49,7 +49,7 @@ fn insert_card(server: &mut Server) -> SmallDisk {
 
 /// Adds a thermostat, and switches the lamp on.
 fn set_up_devices(server: &Server) {
-    server.cli().retry("gpio wire m0/temp m0/heater --below 20 --until 21");
+    server.cli().retry("gpio rule m0/heater control --while 'm0/temp below 20 until 21'");
     server.cli().retry("gpio set m0/lamp on");
     wait::until("the rules are saved", || server.data_dir().join("past/rules.json").exists());
     // Without the WAL and `member.toml`, only this file identifies the member.

@@ -57,7 +57,7 @@ impl Trial {
         set_config(&mut server, CONFIG);
         server.start();
 
-        server.cli().retry("gpio wire shed/temp shed/heater --below 20 --until 21");
+        server.cli().retry("gpio rule shed/heater control --while 'shed/temp below 20 until 21'");
         server.cli().retry("gpio set shed/lamp on");
 
         // The first round becomes history.

@@ -58,8 +58,8 @@ impl House {
             "gpio set m0/lamp off",
             "gpio set m0/pump off --keep",
             "gpio limit m0/heater --while 'm0/lamp on'",
-            "gpio wire m0/temp m0/heater --below 20 --until 21",
-            "gpio wire m0/temp m0/pump --below 20 --until 21",
+            "gpio rule m0/heater control --while 'm0/temp below 20 until 21'",
+            "gpio rule m0/pump control --while 'm0/temp below 20 until 21'",
         ] {
             server.cli().retry(command);
         }
@@ -229,7 +229,7 @@ fn retries_failed_writes_of_the_identity_and_the_rules() {
     let obstacles = files.map(|file| block_writes(&house.server, file));
 
     house.server.start();
-    house.server.cli().retry("gpio wire m0/temp m0/lamp --below 5 --until 6");
+    house.server.cli().retry("gpio rule m0/lamp control --while 'm0/temp below 5 until 6'");
     house.server.wait_for_log("cannot save a spare copy of the rules");
     for obstacle in obstacles {
         fs::remove_dir(obstacle).unwrap();

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use solder_base::input;
 
-use super::action::excerpt;
-use super::unit::UNIT_SEPARATOR;
-use super::{AutomationError, Bound, Comparison, DeviceName, IfUnknown, Number};
+use crate::action::excerpt;
+use crate::unit::UNIT_SEPARATOR;
+use crate::{
+    AutomationError, Bound, Comparison, DeviceName, IfUnknown, Number, Rule, RuleOptions, Test,
+};
 
 const OPTIONS: [&str; 6] = ["below", "above", "until", "min-on", "min-off", "if-unknown"];
 
@@ -29,7 +31,7 @@ pub struct Threshold {
 
 impl Threshold {
     /// Checks that there is a hysteresis, and that it points the right way.
-    pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, AutomationError> {
+    fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, AutomationError> {
         let end = end.ok_or(AutomationError::MissingHysteresis { is_below, start })?;
         let is_ordered = if is_below { end > start } else { end < start };
         if !is_ordered {
@@ -51,7 +53,17 @@ impl Threshold {
         })
     }
 
-    pub(super) fn comparison(&self, sensor: &DeviceName) -> Comparison {
+    /// Returns the rule that it stands for, without the conditions after `while`.
+    pub(crate) fn to_rule(&self, sensor: &DeviceName) -> Rule {
+        Rule {
+            options: RuleOptions { if_unknown: self.if_unknown, ..RuleOptions::default() },
+            conditions: vec![Test::Value(Box::new(self.comparison(sensor))).into()],
+            min_on: self.min_on,
+            min_off: self.min_off,
+        }
+    }
+
+    pub(crate) fn comparison(&self, sensor: &DeviceName) -> Comparison {
         Comparison {
             device: sensor.clone(),
             is_below: self.is_below,

@@ -4,13 +4,15 @@
 //! | key | value | is a |
 //! |---|---|---|
 //! | `rule/day` | `on while 06:00 to 22:00 while office/temp below 20 until 21` | rule |
+//! | `wire/hall/switch` | `follow if-unknown off while hall/window off` | follow wire |
 //! | `wire/hall/button` | `toggle on long-press` | button |
-//! | `wire/yard/motion` | `hold 2m` | rule |
-//! | `wire/attic/temp` | `above 28 until 26 min-on 5m if-unknown on while attic/window off` | rule |
-//! | `schedule` | `06:00 to 07:30 on mon-fri; sunset-30m to 23:00` | rule |
 //!
 //! `paused` comes before all of these. `while` comes last, because a device's name may contain
 //! spaces. Each [`RuleCondition`] follows its own `while`.
+//!
+//! `legacy` has the forms that boards run, but that no command creates.
+
+pub(super) mod legacy;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,16 +20,14 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 
+use self::legacy::Threshold;
 use super::action::excerpt;
-use super::condition::{parse_conditions, parse_level_test, split_at_while, write_windows};
+use super::condition::{parse_conditions, split_at_while, write_windows};
 use super::unit::split_unit;
 use super::{
     AutomationError, ConditionTimer, DeviceName, IfUnknown, KeyPart, Rule, RuleCondition,
-    RuleOptions, Shared, Test, Threshold, Trigger, Window, Wire,
+    RuleOptions, Shared, Test, Trigger, Window, Wire,
 };
-
-/// Limits the work of finding the next change.
-pub(super) const WINDOWS_MAX: usize = 24;
 
 /// A stored rule or button, with the conditions that follow its `while`.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,12 +37,14 @@ pub struct Automation {
     pub is_paused: bool,
 }
 
-/// What precedes the conditions. All forms but `Named` date from before version 0.4.0.
+/// What precedes the conditions.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Form {
     Named(RuleOptions),
     Wire(Wire),
+    /// See `legacy`.
     Threshold(Threshold),
+    /// See `legacy`.
     Schedule(Vec<Window>),
 }
 
@@ -74,7 +76,7 @@ impl Automation {
             Some((rule_text, rest)) if part.rule_name().is_some() => {
                 (rule_text.trim_start(), parse_conditions(rest)?)
             }
-            Some((rule_text, rest)) => (rule_text, parse_older_conditions(rest)?),
+            Some((rule_text, rest)) => (rule_text, legacy::parse_conditions(rest)?),
             None => (text, Vec::new()),
         };
 
@@ -93,7 +95,7 @@ impl Automation {
                 Ok(Automation { form, conditions, is_paused })
             }
             _ if unit.is_some() => Err(AutomationError::InvalidRule { excerpt: excerpt(text) }),
-            Form::Schedule(windows) if windows.len() > WINDOWS_MAX => {
+            Form::Schedule(windows) if windows.len() > legacy::WINDOWS_MAX => {
                 Err(AutomationError::TooManyWindows)
             }
             Form::Named(_) if conditions.is_empty() => Err(AutomationError::EmptyRule),
@@ -120,7 +122,7 @@ impl Automation {
         let mut rule = match &self.form {
             Form::Named(options) => Rule { options: *options, ..Rule::default() },
             Form::Wire(wire) => wire_rule(wire, part.input()?)?,
-            Form::Threshold(threshold) => threshold_rule(threshold, part.input()?),
+            Form::Threshold(threshold) => threshold.to_rule(part.input()?),
             Form::Schedule(windows) => {
                 Rule { conditions: vec![Test::Windows(windows.clone()).into()], ..Rule::default() }
             }
@@ -146,15 +148,6 @@ fn wire_rule(wire: &Wire, input: &DeviceName) -> Option<Rule> {
     Some(Rule { options, conditions: vec![RuleCondition { test, timer }], ..Rule::default() })
 }
 
-fn threshold_rule(threshold: &Threshold, sensor: &DeviceName) -> Rule {
-    Rule {
-        options: RuleOptions { if_unknown: threshold.if_unknown, ..RuleOptions::default() },
-        conditions: vec![Test::Value(Box::new(threshold.comparison(sensor))).into()],
-        min_on: threshold.min_on,
-        min_off: threshold.min_off,
-    }
-}
-
 impl fmt::Display for Automation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_paused {
@@ -174,39 +167,8 @@ impl fmt::Display for Automation {
             Form::Schedule(windows) => write_windows(f, windows)?,
         }
 
-        write_conditions(f, &self.conditions)
+        legacy::write_conditions(f, &self.conditions)
     }
-}
-
-/// Parses the text after the first `while` in an older form of rule.
-fn parse_older_conditions(text: &str) -> Result<Vec<RuleCondition>, AutomationError> {
-    parse_conditions(text).or_else(|error| {
-        // Version 0.2 has only one condition, so it allows the word "while" in the device's name.
-        let is_v0_2_form = text.ends_with(" on") || text.ends_with(" off");
-        match parse_level_test(text) {
-            Some(test) if is_v0_2_form => Ok(vec![test.into()]),
-            _ => Err(error),
-        }
-    })
-}
-
-/// Writes conditions in their released spelling, so that repeating a command leaves a stored rule
-/// unchanged. Windows come last, and a single comparison never ends in a level.
-fn write_conditions(f: &mut fmt::Formatter<'_>, conditions: &[RuleCondition]) -> fmt::Result {
-    let mut ordered: Vec<&RuleCondition> = conditions.iter().collect();
-    ordered.sort_by_key(|condition| condition.windows().is_some());
-    for condition in ordered {
-        write!(f, " while {condition}")?;
-    }
-
-    // `0` and `1` are levels, but `0.0` and `1.0` are not.
-    if let [RuleCondition { test: Test::Value(comparison), timer: None }] = conditions
-        && comparison.unit.is_none()
-        && let Some((_, 0.0 | 1.0)) = comparison.fixed_bounds()
-    {
-        f.write_str(".0")?;
-    }
-    Ok(())
 }
 
 impl Form {
@@ -214,11 +176,8 @@ impl Form {
     fn parse(part: &KeyPart, text: &str) -> Result<Form, AutomationError> {
         if part.rule_name().is_some() {
             Ok(Form::Named(RuleOptions::parse(text)?))
-        } else if *part == KeyPart::Schedule {
-            let windows = input::unquote(text).split(';').map(Window::parse);
-            Ok(Form::Schedule(windows.collect::<Result<_, _>>()?))
-        } else if text.starts_with("below") || text.starts_with("above") {
-            Ok(Form::Threshold(Threshold::parse(text)?))
+        } else if let Some(form) = legacy::parse_form(part, text)? {
+            Ok(form)
         } else {
             Ok(Form::Wire(Wire::parse(text)?))
         }

@@ -1,9 +1,12 @@
 //! How an output merges the levels that its rules want. This is the value of its key `combine`.
+//!
+//! Rules and wires combine with `any`. But the wires of an output without this key and without a
+//! named rule have `latest`, so the planner stores `any` when it gives an output a second one.
 
 use solder_base::input;
 
-use super::AutomationError;
-use super::action::excerpt;
+use crate::AutomationError;
+use crate::action::excerpt;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
 #[display(rename_all = "lowercase")]
@@ -24,6 +27,14 @@ impl Combine {
             "all" => Ok(Combine::All),
             "latest" => Ok(Combine::Latest),
             _ => Err(AutomationError::InvalidCombine { excerpt: excerpt(raw) }),
+        }
+    }
+
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Combine::Any => "on while any rule wants it on",
+            Combine::All => "on while all rules want it on",
+            Combine::Latest => "the rule that changed last decides",
         }
     }
 
