@@ -33,7 +33,10 @@ const LAYERS: &[LayeredDir] = &[
             &["tls", "dbus"],
         ],
     },
-    LayeredDir { path: "client", bottom_up: &[&["types", "tls"], &["rpc"], &["client"]] },
+    LayeredDir {
+        path: "client",
+        bottom_up: &[&["types", "tls"], &["rpc"], &["client"], &["internal"]],
+    },
     LayeredDir {
         path: "core/cluster",
         bottom_up: &[

@@ -25,8 +25,7 @@ use super::body::{Framing, Progress};
 use super::head::{ProtocolError, ResponseHead};
 use super::response::parse_error_response;
 use super::transport::{Socket, Transport};
-use super::{ClientError, Endpoint, Security};
-use crate::internal::{ErrorClass, Fault};
+use super::{ClientError, Endpoint, ErrorClass, Fault, Security};
 use crate::rpc::Kind;
 
 /// The size of the read buffer on the stack. It holds the data of one full TLS record.

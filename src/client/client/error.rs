@@ -8,7 +8,7 @@ use std::fmt;
 use solder_common::types::AuthError;
 
 use super::transport::ANOTHER_CA;
-use crate::internal::{ErrorClass, ErrorKind};
+use super::{ErrorClass, ErrorKind};
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

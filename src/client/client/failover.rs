@@ -19,8 +19,7 @@ use super::error::Result;
 use super::retry::RetryPolicy;
 use super::trace::{self, TRACE_HEADER};
 use super::transport::ANOTHER_CA;
-use super::{Client, ClientError, Endpoint, Options, Stream};
-use crate::internal::Fault;
+use super::{Client, ClientError, Endpoint, Fault, Options, Stream};
 use crate::rpc::{self, Call, Kind, Message, Target, Value};
 
 /// etcd's request metadata that makes a call fail immediately if there is no leader.

@@ -4,8 +4,8 @@
 //! Solder names the [`ErrorClass`] in a header of each error response. The class is derived from
 //! the message only for etcd and proxies, which lack that header, and for a bare [`ClientError`].
 
-use super::ClientError;
-use crate::internal::{ErrorKind, is_unavailable};
+use super::error_kind::is_unavailable;
+use super::{ClientError, ErrorKind};
 
 /// What has become of a failed request. Only an `Unconfirmed` request may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

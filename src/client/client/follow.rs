@@ -10,8 +10,7 @@ use solder_common::types::{AuthError, KeyRange};
 
 use super::error::Result;
 use super::events::{EventSource, Events};
-use super::{Client, ClientError, Entry, Error, Health};
-use crate::internal::{ErrorKind, FollowStep, Follower};
+use super::{Client, ClientError, Entry, Error, ErrorKind, FollowStep, Follower, Health};
 use crate::rpc::{EventType, WatchCreateRequest};
 
 /// What [`Follow::next`] reports.

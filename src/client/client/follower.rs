@@ -19,8 +19,7 @@ use solder_common::types::{Backoff, Bytes};
 
 use super::cursor::Pager;
 use super::error::Result;
-use super::{Client, ClientError, Health, Watch};
-use crate::internal::Seen;
+use super::{Client, ClientError, Health, Seen, Watch};
 use crate::rpc::{
     Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
     WatchResponse,

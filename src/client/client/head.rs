@@ -9,7 +9,7 @@ use solder_common::input::chunked::ChunkedDecoder;
 use solder_common::secret::SecretUrl;
 
 use super::body::Framing;
-use crate::internal::{ErrorClass, TRACE_HEADER};
+use super::{ErrorClass, TRACE_HEADER};
 
 /// Limits the memory that a server can make the client use for a head that never ends.
 const HEAD_BYTES_MAX: usize = 64 * 1024;

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 
-use super::{Client, ClientError, Health};
-use crate::internal::within;
+use super::{Client, ClientError, Health, within};
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.

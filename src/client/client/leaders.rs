@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use solder_common::types::{Bytes, KeyRange};
 
 use super::follow::canceled;
-use super::{Client, ClientError};
-use crate::internal::{FollowStep, Follower};
+use super::{Client, ClientError, FollowStep, Follower};
 use crate::rpc::{
     KeyValue, LeaderResponse, RangeRequest, ResponseHeader, WatchCreateRequest, WatchResponse,
 };

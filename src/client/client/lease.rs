@@ -14,8 +14,7 @@ use solder_common::input::ceil_seconds;
 
 use super::error::Result;
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Error, Health, background};
-use crate::internal::{KeepAlive, within};
+use super::{Client, ClientError, Error, Health, KeepAlive, background, within};
 use crate::rpc::{Kind, LeaseGrantRequest, LeaseRevokeRequest};
 
 /// Keeps keys alive for as long as this program runs. [`Client::lease`] creates it.

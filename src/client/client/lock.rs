@@ -18,8 +18,7 @@ use solder_common::types::Bytes;
 use super::error::Result;
 use super::lease::ttl_seconds;
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Error, Health, background};
-use crate::internal::{Turn, within};
+use super::{Client, ClientError, Error, Health, Turn, background, within};
 use crate::rpc::KeyValue;
 
 /// A lock that only one client holds at a time. [`Client::lock`] acquires it.

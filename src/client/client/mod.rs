@@ -30,6 +30,8 @@ pub(crate) mod devices;
 mod endpoint;
 mod entry;
 mod error;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+pub(crate) mod error_kind;
 mod events;
 pub(crate) mod failover;
 #[expect(missing_docs, reason = "only `internal` exports it")]
@@ -85,3 +87,14 @@ pub use self::transaction::Transaction;
 pub use self::transport::Security;
 pub use self::watch::Watch;
 pub(crate) use self::{error::Result, failover::REQUIRE_LEADER, retry::RetryPolicy};
+use self::{
+    error_kind::ErrorKind,
+    failover::{reason, within},
+    fault::{ErrorClass, Fault},
+    follower::{FollowStep, Follower},
+    history::Seen,
+    keepalive::KeepAlive,
+    plain::{PlainError, PlainRequest},
+    trace::TRACE_HEADER,
+    turn::{Turn, equal},
+};

@@ -10,8 +10,7 @@ use solder_common::signal::within;
 
 use super::connection::{Connection, Request};
 use super::failover::reason;
-use super::{Endpoint, Keepalive};
-use crate::internal::ErrorKind;
+use super::{Endpoint, ErrorKind, Keepalive};
 
 /// Limits the memory that a server can make the client use for a response.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;

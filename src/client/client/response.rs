@@ -5,8 +5,8 @@
 
 use solder_common::types::{AuthError, append_reason};
 
-use super::ClientError;
-use crate::internal::{ErrorKind, HTTP_STATUS_PREFIX};
+use super::error_kind::HTTP_STATUS_PREFIX;
+use super::{ClientError, ErrorKind};
 use crate::rpc::{self, Failure, StreamMessage};
 
 /// How much of a body is quoted in an error. A whole error page would flood the terminal.

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use async_io::Timer;
 
-use super::Client;
 use super::error::Result;
-use crate::internal::{ErrorClass, ErrorKind, Fault};
+use super::{Client, ErrorClass, ErrorKind, Fault};
 use crate::rpc::{Call, Kind};
 
 /// The delay before trying another endpoint.

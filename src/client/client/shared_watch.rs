@@ -27,8 +27,7 @@ use solder_common::signal::returning;
 use super::error::Result;
 use super::watch::{ENDED, check_leader};
 use super::watch_position::ResumePosition;
-use super::{Client, ClientError, Endpoint, Stream, background};
-use crate::internal::within;
+use super::{Client, ClientError, Endpoint, Stream, background, within};
 use crate::rpc::{
     self, RangeRequest, ResponseHeader, StreamCall, WatchCreateRequest, WatchRequest, WatchResponse,
 };

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use super::ClientError;
 use super::connection::Connection;
-use crate::internal::Fault;
+use super::{ClientError, Fault};
 
 /// The header that requests a timeline, and that carries it in the response.
 pub const TRACE_HEADER: &str = "Solder-Trace";

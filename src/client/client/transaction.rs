@@ -1,8 +1,7 @@
 //! Builds a transaction.
 
 use super::kv::{put_request, write_error};
-use super::{Client, Error, Lease, Lock};
-use crate::internal::equal;
+use super::{Client, Error, Lease, Lock, equal};
 use crate::rpc::{
     CompareOperand, CompareTarget, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
 };

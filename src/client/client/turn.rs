@@ -33,8 +33,7 @@ use solder_common::signal::{Signal, returning};
 use solder_common::types::{Bytes, KeyRange};
 
 use super::retry::RETRY_DELAY;
-use super::{Client, ClientError, Health, lease};
-use crate::internal::KeepAlive;
+use super::{Client, ClientError, Health, KeepAlive, lease};
 use crate::rpc::{
     Compare, CompareOperand, CompareResult, CompareTarget, LeaseGrantRequest, PutRequest,
     RangeRequest, RangeResponse, RequestOp, ResponseOp, SortOrder, SortTarget, TxnRequest,

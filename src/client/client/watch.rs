@@ -14,8 +14,7 @@ use async_io::Timer;
 
 use super::shared_watch::Subscription;
 use super::watch_position::ResumePosition;
-use super::{Client, ClientError, Health, Stream};
-use crate::internal::{ErrorKind, Seen};
+use super::{Client, ClientError, ErrorKind, Health, Seen, Stream};
 use crate::rpc;
 use crate::rpc::{
     EventType, StreamCall, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,

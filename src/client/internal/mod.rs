@@ -8,20 +8,21 @@
 mod calls;
 mod conditions;
 mod diagnose;
-mod error_kind;
-pub(crate) mod item_limit;
+mod errors;
 pub mod protobuf;
 mod requests;
-pub mod schema;
+
+/// The structure of messages, for the OpenAPI document.
+pub mod schema {
+    pub use crate::rpc::schema::*;
+}
 
 pub use self::conditions::FIXES;
-pub use self::error_kind::ErrorKind;
-pub(crate) use self::error_kind::{HTTP_STATUS_PREFIX, is_unavailable};
-pub use self::item_limit::with_item_limit;
 // The public API is built on these.
 pub use crate::client::{
     cursor::{RangeCursor, is_retryable},
     devices::TICKET_HEADER,
+    error_kind::ErrorKind,
     failover::{reason, within},
     fault::{ErrorClass, Fault},
     follower::{FollowStep, Follower},
@@ -36,3 +37,4 @@ pub use crate::client::{
     trace::TRACE_HEADER,
     turn::{Turn, equal},
 };
+pub use crate::rpc::item_limit::with_item_limit;

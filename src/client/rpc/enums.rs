@@ -3,7 +3,7 @@
 use super::Form;
 use super::proto::{Malformed, Wire};
 use super::scalar::{Number, Scalar};
-use crate::internal::schema::Schema;
+use super::schema::Schema;
 
 /// Declares API enums. Each variant has its protobuf number and its name in JSON. The first variant
 /// is the default, and its number is always 0.

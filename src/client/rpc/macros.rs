@@ -41,12 +41,12 @@ macro_rules! object_schema {
         is_oneof: $is_oneof:literal,
         fields: $($name:expr => $Type:ty, $([$($field_doc:tt)*])*;)*
     ) => {
-        $crate::internal::schema::ObjectSchema {
+        $crate::rpc::schema::ObjectSchema {
             name: stringify!($Name),
             doc: concat!($(doc_line!($($doc)*)),*),
             is_oneof: $is_oneof,
             fields: &[$(
-                $crate::internal::schema::FieldSchema {
+                $crate::rpc::schema::FieldSchema {
                     name: $name,
                     doc: concat!($(doc_line!($($field_doc)*)),*),
                     schema: <$Type as $crate::rpc::message::Field>::field_schema,
@@ -61,9 +61,9 @@ macro_rules! message_value {
     ($Name:ty, $schema:expr) => {
         const _: () = {
             use serde::Deserializer;
-            use $crate::internal::schema::Schema;
             use $crate::rpc::message::{Form, Message, Value};
             use $crate::rpc::proto::{self, Malformed, Wire, Writer};
+            use $crate::rpc::schema::Schema;
             use $crate::rpc::visitor;
 
             impl Value for $Name {
@@ -365,7 +365,7 @@ macro_rules! oneof {
         const _: () = {
             use $crate::rpc::message::{Field, Form, Message};
             use $crate::rpc::proto::{Malformed, Wire, Writer};
-            use $crate::internal::schema::Schema;
+            use $crate::rpc::schema::Schema;
             use $crate::rpc::visitor::JsonMember;
             use serde::de::MapAccess;
 

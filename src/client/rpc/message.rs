@@ -13,11 +13,11 @@
 use serde::Deserializer;
 use serde::de::MapAccess;
 
+use super::item_limit::{TooManyItems, count_item};
 use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
+use super::schema::Schema;
 use super::visitor::{self, JsonMember};
 use super::write;
-use crate::internal::item_limit::{TooManyItems, count_item};
-use crate::internal::schema::Schema;
 
 /// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
 pub trait Message: Default {

@@ -43,6 +43,7 @@ mod enums;
 mod failure;
 mod health;
 mod invite;
+pub(crate) mod item_limit;
 mod kv;
 mod lease;
 mod lock;
@@ -53,6 +54,7 @@ pub mod proto;
 mod read;
 mod relay;
 mod scalar;
+pub(crate) mod schema;
 #[cfg(test)]
 mod tests;
 mod visitor;

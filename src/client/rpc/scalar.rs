@@ -11,8 +11,8 @@ use std::marker::PhantomData;
 use serde::de::{Deserializer, Error, Visitor};
 
 use super::proto::{Malformed, Wire, Writer};
+use super::schema::Schema;
 use super::{Form, Value};
-use crate::internal::schema::Schema;
 
 /// A JSON number as serde_json reports it.
 #[derive(Clone, Copy, Debug)]

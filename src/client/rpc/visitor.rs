@@ -10,8 +10,8 @@ use std::marker::PhantomData;
 use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
+use super::item_limit::{TooManyItems, count_item};
 use super::{Message, Value};
-use crate::internal::item_limit::{TooManyItems, count_item};
 
 /// Reads an object. Returns `None` for null.
 pub(super) fn read_message<'de, M: Message, D: Deserializer<'de>>(

@@ -21,8 +21,7 @@ use solder_common::types;
 
 use super::{Device, is_offline};
 use crate::client::retry::RetryPolicy;
-use crate::client::{Client, ClientError, Endpoint, Error};
-use crate::internal::{ErrorClass, Fault};
+use crate::client::{Client, ClientError, Endpoint, Error, ErrorClass, Fault};
 
 /// The header in which a command carries its ticket.
 pub const TICKET_HEADER: &str = "Solder-Ticket";

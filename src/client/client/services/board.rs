@@ -16,8 +16,9 @@ use solder_common::system::is_own_address;
 use super::KEY_PREFIX;
 use crate::client::plain::send_plain_with;
 use crate::client::response::HTTP_TEMPORARY;
-use crate::client::{Client, ClientError, Endpoint, Error};
-use crate::internal::{ErrorKind, PlainError, PlainRequest, reason};
+use crate::client::{
+    Client, ClientError, Endpoint, Error, ErrorKind, PlainError, PlainRequest, reason,
+};
 
 /// The header that carries the registrant's number.
 pub const REGISTRANT_HEADER: &str = "Solder-Registrant";

@@ -10,8 +10,7 @@ use serde::Deserialize;
 use solder_common::types::KeyRange;
 
 use super::{KEY_PREFIX, Services, normalize_name};
-use crate::client::{ClientError, Error};
-use crate::internal::ErrorKind;
+use crate::client::{ClientError, Error, ErrorKind};
 use crate::rpc::{Kind, RangeRequest, RangeResponse};
 
 /// A healthy instance of a service.

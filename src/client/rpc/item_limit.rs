@@ -19,7 +19,7 @@ thread_local! {
 }
 
 /// A message has more list items than its limit allows.
-pub(crate) struct TooManyItems;
+pub(super) struct TooManyItems;
 
 /// Runs a decoder. Returns `None` if all its lists together have more than this many items.
 pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Option<T> {
@@ -34,7 +34,7 @@ pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Optio
 }
 
 /// Counts one list item against the limit.
-pub(crate) fn count_item() -> Result<(), TooManyItems> {
+pub(super) fn count_item() -> Result<(), TooManyItems> {
     match BUDGET.get() {
         Budget::Unlimited => Ok(()),
         Budget::Remaining(0) | Budget::Exceeded => {

@@ -5,10 +5,8 @@
 
 use solder_common::types::{AuthError, Error};
 
-use crate::client::ClientError;
-
 /// Precedes the status in the message for a response that is not an API error.
-pub(crate) const HTTP_STATUS_PREFIX: &str = "the server answered ";
+pub(super) const HTTP_STATUS_PREFIX: &str = "the server answered ";
 
 /// The cause of a failed request, as far as callers act on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,23 +92,6 @@ const FIXED_ERRORS: [(Error, ErrorKind); 11] = [
     (Error::RequestTooLarge, ErrorKind::RequestTooLarge),
 ];
 
-#[doc(hidden)]
-impl ClientError {
-    /// The cause of the error, where its variant and code are not specific enough.
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            ClientError::Refused { message, .. } => ErrorKind::of_message(message),
-            ClientError::Unreachable(attempts) => {
-                let reasons: Vec<&str> =
-                    attempts.iter().map(|(_, reason)| reason.as_str()).collect();
-                ErrorKind::of_connections(&reasons)
-            }
-            ClientError::Broken { what, .. } => ErrorKind::of_connections(&[what]),
-            ClientError::DeadlineExceeded | ClientError::TooLarge { .. } => ErrorKind::Other,
-        }
-    }
-}
-
 impl ErrorKind {
     /// Classifies a server's error message.
     pub fn of_message(message: &str) -> ErrorKind {
@@ -194,7 +175,7 @@ impl ErrorKind {
 }
 
 /// Returns whether a server has rejected a request because it cannot serve any for now.
-pub(crate) fn is_unavailable(message: &str) -> bool {
+pub(super) fn is_unavailable(message: &str) -> bool {
     let errors = [Error::NoLeader, Error::NotReady, Error::IsLearner, Error::TooManyRequests];
     errors.iter().any(|error| message.starts_with(&error.to_string()))
         || message.ends_with("too many connections")
