@@ -138,6 +138,9 @@ fn is_camel_case(word: &str) -> bool {
     word.starts_with(char::is_uppercase) && word.contains(char::is_lowercase)
 }
 
+/// Only the changelog may name these.
+const REMOVED_FLAGS: &[&str] = &["--above", "--below", "--days", "--hold", "--no-while", "--until"];
+
 #[test]
 fn flags_in_pages_exist() {
     let man_pages = man_pages();
@@ -153,7 +156,10 @@ fn flags_in_pages_exist() {
             if OTHER_PROGRAMS.iter().any(|program| line.contains(program)) {
                 continue;
             }
-            let unknown: Vec<&str> = long_flags(line).difference(&known).copied().collect();
+            let mut unknown: Vec<&str> = long_flags(line).difference(&known).copied().collect();
+            if path.ends_with("CHANGELOG.md") {
+                unknown.retain(|flag| !REMOVED_FLAGS.contains(flag));
+            }
             assert!(unknown.is_empty(), "{}: no command has {unknown:?}: {line}", path.display());
         }
     }
