@@ -64,7 +64,8 @@ fn consuls_checks_send_their_method_and_headers() {
     assert!(matches!(run(&probe), Err(CheckError::Busy { .. })));
     let request = serving.join().expect("one request");
     assert!(request.starts_with("POST / HTTP/1.1\r\nHost: web.test\r\n"), "{request}");
-    assert!(request.contains("\r\nVia: ") && !request.contains("host"), "{request}");
+    assert!(request.contains("\r\nSolder-Health-Check: 1\r\n"), "{request}");
+    assert!(!request.contains("host"), "{request}");
 
     options.headers = Secret::new(vec![("host".to_owned(), "two\r\nlines".to_owned())]);
     assert!(probe.use_consul_rules(&options).is_err());
