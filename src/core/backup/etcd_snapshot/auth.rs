@@ -118,7 +118,7 @@ fn add_permission(permissions: &mut BTreeMap<KeyRange, Permission>, granted: rpc
     let writes = matches!(granted.perm_type, PermissionType::Write | PermissionType::ReadWrite);
     let range = KeyRange::new(granted.key, granted.range_end);
 
-    // Older versions of etcd store these permissions, but they grant nothing there. In Solder, an
+    // Some releases of etcd store these permissions, but they grant nothing there. In Solder, an
     // empty start key would come before all keys.
     if range.key.is_empty() || range.is_empty() || !(reads || writes) {
         return;

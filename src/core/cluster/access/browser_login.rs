@@ -65,8 +65,8 @@ impl Access {
         (code, put_code)
     }
 
-    /// Builds the stored value for a code or browser secret. Its own rights are never used, but
-    /// they are scoped if the token's rights are, so that older versions reject this secret too.
+    /// Builds the stored value for a code or browser secret. Its own rights are never used. But
+    /// `replace_code` compares it with what another member has stored, so it must keep its bytes.
     fn secret_record(&self, secret: &TokenSecret, token_rights: &Rights) -> TokenRecord {
         let rights = if token_rights.is_scoped() {
             token_rights.clone()
