@@ -28,6 +28,9 @@ const HISTORICAL_PHRASES: [&str; 6] = [
     "early build",
 ];
 
+/// This field of `member.toml` is part of the format.
+const STORED_NAME: &str = "\"follows_older_version\"";
+
 /// The store has versions of keys, which the phrases may also mean.
 const KEY_VERSIONS: [&str; 2] = ["src/core/mvcc", "src/web_ui/key.rs"];
 
@@ -35,7 +38,7 @@ const KEY_VERSIONS: [&str; 2] = ["src/core/mvcc", "src/web_ui/key.rs"];
 fn only_migrations_and_decoders_name_a_version() {
     let mut found = Vec::new();
     for path in all_files("src").into_iter().filter(|path| !is_exempt(path)) {
-        let words = split_words(&read(&path));
+        let words = split_words(&read(&path).replace(STORED_NAME, ""));
         let has_key_versions = KEY_VERSIONS.iter().any(|dir| path.starts_with(repo_path(dir)));
 
         let mut mentions = find_versions(&words);

@@ -139,7 +139,8 @@ fn is_camel_case(word: &str) -> bool {
 }
 
 /// Only the changelog may name these.
-const REMOVED_FLAGS: &[&str] = &["--above", "--below", "--days", "--hold", "--no-while", "--until"];
+const REMOVED_FLAGS: &[&str] =
+    &["--above", "--below", "--days", "--from", "--hold", "--no-while", "--until"];
 
 #[test]
 fn flags_in_pages_exist() {

@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn older_versions_find_no_usable_hash_in_a_scoped_token() {
+    fn a_scoped_token_is_stored_without_a_usable_hash() {
         let rights = Scope { switch_devices: true, ..Scope::default() }.try_into().unwrap();
         let token = AccessToken { hash: [0x0f; 32], rights };
 

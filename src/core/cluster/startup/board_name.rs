@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn records_the_host_name_in_data_from_older_versions() {
+    fn records_a_missing_host_name() {
         for name in ["pi", "pi-5081"] {
             assert_eq!(decide(on_host("pi"), &identity(name, None)), change_to(name, Some("pi")));
         }

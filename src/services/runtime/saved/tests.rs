@@ -66,7 +66,7 @@ fn definitions_round_trip() {
 }
 
 #[test]
-fn reads_the_services_table_of_older_versions() {
+fn reads_the_table_services() {
     let text = r#"
         format = 1
         [services.web]
