@@ -73,7 +73,8 @@ fn twenty_boards_fit_on_a_laptop_with_offline_boards_first() {
         const { right, bottom } = board.getBoundingClientRect();
         return right <= innerWidth && bottom <= innerHeight;
     })";
-    assert_eq!(browser.eval(all_fit), true);
+    // The cards are drawn again as their boards report, so the first layout need not be the last.
+    browser.wait_until(all_fit);
 
     // The compact cards omit the advice, but the keyboard reaches it in the board's dialog.
     browser.focus(".board .caption");

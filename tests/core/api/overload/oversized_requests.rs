@@ -7,6 +7,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
 use test_support::program::is_etcd;
 use test_support::{Server, require};
@@ -62,10 +63,18 @@ fn rejects_bodies_of_a_gigabyte() {
 fn write_until_closed(socket: &mut TcpStream, bytes: &[u8], count: usize) {
     for _ in 0..count {
         if let Err(error) = socket.write_all(bytes) {
-            assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server neither reads nor closes");
+            // Linux resets a closed connection only when more data arrives, which a zero window
+            // prevents. The write then times out.
+            let is_closed = error.kind() != ErrorKind::WouldBlock || has_peer_closed(socket);
+            assert!(is_closed, "the server neither reads nor closes");
             return;
         }
     }
+}
+
+fn has_peer_closed(socket: &TcpStream) -> bool {
+    let mut fds = [PollFd::new(socket, PollFlags::RDHUP)];
+    poll(&mut fds, Some(&Timespec::default())).unwrap() > 0
 }
 
 /// Returns the first line of the response. It is empty if the connection was reset before that.
