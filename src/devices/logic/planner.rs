@@ -58,6 +58,8 @@ pub enum EditError {
     Suspect { part: KeyPart, suspicion: Box<Suspicion> },
     #[error("a combine mode cannot be changed. Use rules instead")]
     Mode,
+    #[error("{0} needs this mode to be on while any of its wires is. Remove the wires first")]
+    ModeInUse(DeviceName),
 }
 
 /// An edit that has passed its checks.
@@ -162,12 +164,21 @@ impl OutputKey {
 impl Overview {
     pub fn plan(&self, key: &OutputKey, edit: Edit) -> Result<Plan, EditError> {
         match (edit, &key.part) {
+            (Edit::Remove, KeyPart::Combine) if self.needs_stored_any(key) => {
+                Err(EditError::ModeInUse(key.output.clone()))
+            }
             (Edit::Remove, _) => Ok(self.plan_removal(key)),
             (Edit::Rename { name, value }, _) => self.plan_rename(key, name, value),
             (Edit::Put(value), KeyPart::Limit) => self.plan_limit(key, &Limit::parse(value)?),
             (Edit::Put(_), KeyPart::Combine) => Err(EditError::Mode),
             (Edit::Put(value), part) => self.plan_automation(key, &Automation::parse(part, value)?),
         }
+    }
+
+    /// Whether the output's wires would fall back from `any` to `latest` without this key.
+    fn needs_stored_any(&self, key: &OutputKey) -> bool {
+        let is_any = key.value.as_deref().is_some_and(|it| Combine::parse(it) == Ok(Combine::Any));
+        is_any && key.state_after(None, self).is_some_and(|it| it.conflicting_mode().is_some())
     }
 
     fn plan_removal(&self, key: &OutputKey) -> Plan {

@@ -109,8 +109,8 @@ pub enum WiringError {
 
     // Boards.
     #[error(
-        "too many rules: {board} would have {count} rules, wires and schedules, but the limit for \
-         one board is {BOARD_RULES_MAX}. Remove some first"
+        "too many rules: {board} would have {count} rules and wires, but the limit for one board \
+         is {BOARD_RULES_MAX}. Remove some first"
     )]
     TooManyBoardRules { board: String, count: usize },
     #[error(

@@ -1,7 +1,7 @@
 //! An edit of a wire must say what else it changes. `assert_prints` compares a command's output with
 //! the golden file.
 
-use super::{THRESHOLD, assert_prints, start_board};
+use super::{THRESHOLD, assert_prints, assert_rejected, start_board};
 
 #[test]
 #[ignore = "slow"]
@@ -27,4 +27,16 @@ fn withdrawing_a_rule_says_what_the_others_do() {
     assert_prints(&board, "gpio wire temp heater --remove");
     assert_prints(&board, "gpio automations remove schedule heater");
     assert_prints(&board, "gpio automations remove combine heater");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_mode_stays_while_several_wires_need_it() {
+    let board = start_board();
+    board.cli.ok("gpio wire fan lamp");
+    board.cli.ok("gpio wire window lamp");
+    assert_rejected(&board, "gpio automations remove combine lamp");
+
+    board.cli.ok("gpio wire fan lamp --remove");
+    board.cli.ok("gpio automations remove combine lamp");
 }

@@ -157,6 +157,8 @@ fn flags_in_pages_exist() {
             if OTHER_PROGRAMS.iter().any(|program| line.contains(program)) {
                 continue;
             }
+            // The generated pages of commands list aliases, which the man pages omit.
+            let line = line.split_once(" Alias: `--").map_or(line, |(before, _)| before);
             let mut unknown: Vec<&str> = long_flags(line).difference(&known).copied().collect();
             if path.ends_with("CHANGELOG.md") {
                 unknown.retain(|flag| !REMOVED_FLAGS.contains(flag));

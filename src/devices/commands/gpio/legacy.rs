@@ -21,7 +21,7 @@ struct ModeReport {
 
 impl Report for ModeReport {
     fn write_text(&self, output: &mut Output, _: Format) {
-        output.line(format_args!("{} has no stored combine mode", self.output));
+        output.line(format_args!("{} now has no stored combine mode", self.output));
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) fn plan(key: &OutputKey, value: Option<&str>, overview: &Overview) ->
         EditError::Syntax(AutomationError::TooManyConditions) if key.part == KeyPart::Limit => {
             rejected(WiringError::TooManyConditions)
         }
-        EditError::Syntax(_) | EditError::Mode => CliError::usage(&error),
+        EditError::Syntax(_) | EditError::Mode | EditError::ModeInUse(_) => CliError::usage(&error),
         EditError::Wiring(error @ WiringError::DependsOnMode { .. }) => {
             let state = overview.devices.get(&key.output.to_string());
             let advice = state.map(|state| legacy::replacement_advice(&key.output, state));

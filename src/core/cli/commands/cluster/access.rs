@@ -48,7 +48,7 @@ pub(crate) enum AccessCommand {
     /// The token stops working immediately, but a board that is cut off from the cluster accepts it
     /// until the board reconnects. Its commands that wait for an offline board are canceled.
     ///
-    /// A token for single devices takes its rules, wires and schedules with it, and its 'on --keep'
+    /// A token for single devices takes its rules and wires with it, and its 'on --keep'
     /// and 'on --for' end. All other rules keep working. For a token with limits, the command lists
     /// those of the outputs that the token could control.
     ///
@@ -56,7 +56,7 @@ pub(crate) enum AccessCommand {
     Revoke {
         /// The name of the access token.
         name: String,
-        /// Also remove all rules, wires and schedules of the token's outputs, including your
+        /// Also remove all rules and wires of the token's outputs, including your
         /// own. Lists them first, and asks on a terminal. Limits are never removed. Fails for a
         /// token without limits, and for an expired token: see 'solder gpio automations' instead.
         #[arg(long)]
