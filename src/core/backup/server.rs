@@ -273,7 +273,7 @@ fn start_command(sources: &Sources, sections: Sections) -> Option<String> {
     Some(words.join(" "))
 }
 
-/// Fails if the `marker` of [`Server::unfinished_restore`] exists.
+/// Fails if the `marker` of `Server::unfinished_restore` exists.
 pub fn check_restore_is_finished(marker: &Path) -> CliResult {
     if marker.exists() { Err(SystemctlError::UnfinishedRestore.into()) } else { Ok(()) }
 }
