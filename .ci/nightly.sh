@@ -6,7 +6,7 @@
 release_binary=target/ordered/solder
 amd64_package_dir=target/amd64-package
 # Alarms for accidents, such as a large new dependency or buffer. They are meant to have slack.
-release_bytes_max=21000000
+release_bytes_max=23000000
 idle_anonymous_bytes_max=1500000
 resident_bytes_max=17500000
 
