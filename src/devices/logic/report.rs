@@ -38,7 +38,7 @@ pub struct Report {
     /// A virtual switch is on until a rule or a timer of its board switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
-    /// The rules of a virtual switch read a device that [outlives its sender](Self::outlives_sender).
+    /// The rules of a virtual switch read a device that outlives its sender.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub input_outlives_sender: bool,
     #[serde(flatten)]
