@@ -168,10 +168,10 @@ pub use self::client::{
 
 /// The shared types that appear in the signatures of [`client`] and [`rpc`].
 pub mod types {
-    pub use solder_common::types::{Bytes, NodeId};
+    pub use solder_client_base::types::{Bytes, NodeId};
 }
 
 /// The TLS types that [`client::Security::new`] takes.
 pub mod tls {
-    pub use solder_common::tls::{ClientCertificate, Trust};
+    pub use solder_client_base::tls::{ClientCertificate, Trust};
 }

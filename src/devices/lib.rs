@@ -1,7 +1,7 @@
 //! The extension for devices: GPIO lines, sensors and the rules that connect them.
 
 #[macro_use(errln)]
-extern crate solder_process;
+extern crate solder_cli_base;
 
 pub mod api;
 mod backup;

@@ -1,7 +1,7 @@
 //! The extension for service discovery: the catalog, health checks, DNS and singletons.
 
 #[macro_use(errln)]
-extern crate solder_process;
+extern crate solder_cli_base;
 
 pub mod api;
 mod backup;

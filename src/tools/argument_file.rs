@@ -14,7 +14,7 @@ use std::ffi::OsString;
 use std::io;
 
 use solder_base::input::{self, TextError};
-use solder_process::{CliError, CliResult, go};
+use solder_cli_base::{CliError, CliResult, go};
 
 #[derive(Debug, thiserror::Error)]
 enum ArgumentFileError {

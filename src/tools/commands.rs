@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, FromArgMatches as _, Subcommand};
 use solder_cli::{Action, ClientNeeds, Commands, Context, Outline};
-use solder_process::{CliError, CliResult};
+use solder_cli_base::{CliError, CliResult};
 
 use crate::export::import::{self, ImportArgs};
 use crate::export::{self, ExportArgs};

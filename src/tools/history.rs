@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use solder_base::logging;
 use solder_base::types::{Bytes, KeyRange, hex};
 use solder_cli::{Format, Output, Report, Session, os_bytes};
+use solder_cli_base::{CliError, CliResult, ErrorCode, go, store};
 use solder_client::internal::ErrorKind;
-use solder_process::{CliError, CliResult, ErrorCode, go, store};
 
 /// The table shows this much of a value.
 const VALUE_CHARS_MAX: usize = 60;

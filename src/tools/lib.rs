@@ -5,7 +5,7 @@
 //! module `command`, and logs its problems to standard error.
 
 #[macro_use(errln)]
-extern crate solder_process;
+extern crate solder_cli_base;
 
 mod argument_file;
 mod commands;

@@ -12,10 +12,10 @@ use futures_lite::future::or;
 use solder_base::signal::{Signal, returning};
 use solder_base::system::host_name;
 use solder_base::types::{Bytes, TASK_ERRORS_PREFIX};
+use solder_cli_base::{CliError, store};
 use solder_client::client::{Client, ClientError};
 use solder_client::internal::KeepAlive;
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
-use solder_process::{CliError, store};
 
 const TTL_S: i64 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ struct LayeredDir {
 
 const LAYERS: &[LayeredDir] = &[
     LayeredDir {
-        path: "core/common",
+        path: "core/client_base",
         bottom_up: &[&["types", "system", "signal"], &["input"], &["secret"], &["tls"]],
     },
     LayeredDir {
@@ -159,7 +159,7 @@ fn no_type_of_raft_or_the_engine_has_methods_in_more_than_ten_files() {
 /// These crates compile beside the server, and leave the command line to `cli`.
 #[test]
 fn backup_and_config_depend_on_neither_api_nor_daemon() {
-    for name in ["backup", "process", "config"] {
+    for name in ["backup", "cli_base", "config"] {
         let manifest = read(repo_path("src/core").join(name).join("Cargo.toml"));
         for server in ["solder-api", "solder-daemon"] {
             assert!(!manifest.contains(server), "{name} depends on {server}");

@@ -70,7 +70,7 @@ fn unit_package_and_commands_use_the_same_environment_file() {
     // The leading `-` tells systemd that the file is optional.
     assert_eq!(unit_setting("EnvironmentFile"), "-/etc/default/solder");
     assert_contains(&read("packaging/debian/postrm"), " /etc/default/solder\n");
-    assert_contains(&read("src/core/process/systemd/settings.rs"), "\"/etc/default/solder\"");
+    assert_contains(&read("src/core/cli_base/systemd/settings.rs"), "\"/etc/default/solder\"");
 }
 
 /// Each line of `packaging/files` has a file of the repository, and its destination below `/usr`.

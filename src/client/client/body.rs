@@ -1,7 +1,7 @@
 //! Finds the end of an HTTP response body: by Content-Length, by chunked encoding, or when the
 //! connection closes. It works on byte slices and does no I/O.
 
-use solder_common::input::chunked::{BadChunk, ChunkedDecoder};
+use solder_client_base::input::chunked::{BadChunk, ChunkedDecoder};
 
 /// How the end of a body is marked, and how far decoding has progressed.
 #[derive(Debug)]

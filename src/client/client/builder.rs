@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use solder_common::input;
-use solder_common::secret::Secret;
-use solder_common::tls::{Trust, read_certificates};
+use solder_client_base::input;
+use solder_client_base::secret::Secret;
+use solder_client_base::tls::{Trust, read_certificates};
 
 use super::handle::CALL_TIMEOUT;
 use super::learning::{is_local, start_learning};

@@ -17,9 +17,9 @@ use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
 use futures_lite::future::poll_once;
 use rustix::net::sockopt;
-use solder_common::input::chunked::BadChunk;
-use solder_common::secret::SecretUrl;
-use solder_common::signal::within;
+use solder_client_base::input::chunked::BadChunk;
+use solder_client_base::secret::SecretUrl;
+use solder_client_base::signal::within;
 
 use super::body::{Framing, Progress};
 use super::head::{ProtocolError, ResponseHead};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use solder_common::types::{Bytes, KeyRange};
+use solder_client_base::types::{Bytes, KeyRange};
 
 use super::{Client, ClientError};
 use crate::rpc::{KeyValue, RangeRequest, RangeResponse};

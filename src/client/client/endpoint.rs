@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::{fmt, io, thread};
 
 use async_lock::Semaphore;
-use solder_common::input;
-use solder_common::input::url::{Address, UnixUrl, UrlParts, join_port};
-use solder_common::secret::SecretUrl;
+use solder_client_base::input;
+use solder_client_base::input::url::{Address, UnixUrl, UrlParts, join_port};
+use solder_client_base::secret::SecretUrl;
 
 use super::Security;
 

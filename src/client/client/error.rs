@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use solder_common::types::AuthError;
+use solder_client_base::types::AuthError;
 
 use super::transport::ANOTHER_CA;
 use super::{ErrorClass, ErrorKind};

@@ -3,7 +3,7 @@
 //! Most kinds are etcd's fixed messages, which are part of its protocol. Whether a request is
 //! repeated depends on them only if the server does not name the error's class (see `ErrorClass`).
 
-use solder_common::types::{AuthError, Error};
+use solder_client_base::types::{AuthError, Error};
 
 /// Precedes the status in the message for a response that is not an API error.
 pub(super) const HTTP_STATUS_PREFIX: &str = "the server answered ";

@@ -12,7 +12,7 @@ use std::vec::IntoIter;
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use solder_common::signal;
+use solder_client_base::signal;
 
 use super::connection::{Connection, JSON, Request};
 use super::error::Result;

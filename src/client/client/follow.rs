@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_lite::Stream;
-use solder_common::types::{AuthError, KeyRange};
+use solder_client_base::types::{AuthError, KeyRange};
 
 use super::error::Result;
 use super::events::{EventSource, Events};

@@ -15,7 +15,7 @@ use std::mem;
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_common::types::{Backoff, Bytes};
+use solder_client_base::types::{Backoff, Bytes};
 
 use super::cursor::Pager;
 use super::error::Result;

@@ -5,8 +5,8 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 
 use httparse::{EMPTY_HEADER, Header, Response, Status};
-use solder_common::input::chunked::ChunkedDecoder;
-use solder_common::secret::SecretUrl;
+use solder_client_base::input::chunked::ChunkedDecoder;
+use solder_client_base::secret::SecretUrl;
 
 use super::body::Framing;
 use super::{ErrorClass, TRACE_HEADER};

@@ -10,7 +10,7 @@
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::error::Result;
 use super::{Client, ClientError};

@@ -1,6 +1,6 @@
 //! Reads and writes keys without building requests.
 
-use solder_common::types::KeyRange;
+use solder_client_base::types::KeyRange;
 
 use super::cursor::Pager;
 use super::error::Result;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use solder_common::types::{Bytes, KeyRange};
+use solder_client_base::types::{Bytes, KeyRange};
 
 use super::follow::canceled;
 use super::{Client, ClientError, FollowStep, Follower};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use async_executor::Task;
 use async_io::Timer;
 use async_lock::OnceCell;
-use solder_common::input::ceil_seconds;
+use solder_client_base::input::ceil_seconds;
 
 use super::error::Result;
 use super::retry::RETRY_DELAY;

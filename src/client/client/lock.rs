@@ -12,8 +12,8 @@ use async_channel::{Receiver, Sender, bounded};
 use async_io::Timer;
 use async_lock::OnceCell;
 use futures_lite::future::or;
-use solder_common::signal::{self, returning};
-use solder_common::types::Bytes;
+use solder_client_base::signal::{self, returning};
+use solder_client_base::types::Bytes;
 
 use super::error::Result;
 use super::lease::ttl_seconds;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use solder_common::secret::Secret;
+use solder_client_base::secret::Secret;
 
 use super::{Endpoint, Keepalive};
 

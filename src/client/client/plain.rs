@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use solder_common::secret::SecretUrl;
-use solder_common::signal::within;
+use solder_client_base::secret::SecretUrl;
+use solder_client_base::signal::within;
 
 use super::connection::{Connection, Request};
 use super::failover::reason;

@@ -3,7 +3,7 @@
 //! The body of an API error is a `Failure` in JSON: a gRPC code and etcd's message. Solder may add
 //! an `explanation`. Any other body, such as the error page of a proxy, is quoted in the error.
 
-use solder_common::types::{AuthError, append_reason};
+use solder_client_base::types::{AuthError, append_reason};
 
 use super::error_kind::HTTP_STATUS_PREFIX;
 use super::{ClientError, ErrorKind};

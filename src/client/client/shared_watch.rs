@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use async_channel::{Receiver, Sender};
 use async_io::Timer;
 use futures_lite::future::{or, yield_now};
-use solder_common::signal::returning;
+use solder_client_base::signal::returning;
 
 use super::error::Result;
 use super::watch::{ENDED, check_leader};

@@ -13,8 +13,8 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, OtherError};
-use solder_common::secret::Secret;
-use solder_common::tls::{ClientCertificate, Trust, UnknownBoard};
+use solder_client_base::secret::Secret;
+use solder_client_base::tls::{ClientCertificate, Trust, UnknownBoard};
 
 /// Why a connection to a server of another cluster fails.
 pub(super) const ANOTHER_CA: &str = "the server's certificate is from another CA, so this is a \
@@ -168,7 +168,7 @@ mod tests {
         let identity = rcgen::generate_simple_self_signed(["board".to_owned()]).unwrap();
         let key = identity.signing_key.serialize_der().try_into().unwrap();
         let builder =
-            ServerConfig::builder_with_provider(solder_common::tls::crypto_provider().into());
+            ServerConfig::builder_with_provider(solder_client_base::tls::crypto_provider().into());
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = builder.with_single_cert(vec![identity.cert.der().clone()], key).unwrap();
 

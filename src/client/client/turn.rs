@@ -29,8 +29,8 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_common::signal::{Signal, returning};
-use solder_common::types::{Bytes, KeyRange};
+use solder_client_base::signal::{Signal, returning};
+use solder_client_base::types::{Bytes, KeyRange};
 
 use super::retry::RETRY_DELAY;
 use super::{Client, ClientError, Health, KeepAlive, lease};

@@ -1,6 +1,6 @@
 //! How a server builds its conditions.
 
-use solder_common::types::NodeId;
+use solder_client_base::types::NodeId;
 
 use crate::rpc::conditions::{self, Code, Condition};
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_common::signal::first_finished;
+use solder_client_base::signal::first_finished;
 
 use crate::client::{Client, ClientError, Options};
 use crate::rpc::conditions::BOARD_OFFLINE;

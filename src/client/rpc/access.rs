@@ -9,7 +9,7 @@
 //!   retry, and a `Write` is not.
 //! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs.
 
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::ResponseHeader;
 

@@ -6,7 +6,7 @@
 use ::base64::Engine;
 use ::base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use ::base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::Form;
 use super::proto::{Malformed, Wire};

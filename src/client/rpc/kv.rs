@@ -14,7 +14,7 @@
 
 use std::iter::once;
 
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::proto::Writer;
 use super::{

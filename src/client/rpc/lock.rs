@@ -6,7 +6,7 @@
 //!   retry, and a `Write` is not. A call under `streams:` has many responses.
 //! - `message!`: `field: Type = protobuf number`.
 
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::{KeyValue, ResponseHeader};
 

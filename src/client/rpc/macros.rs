@@ -114,16 +114,16 @@ macro_rules! proto_name {
 /// and the URLs of invitations and access tokens. They are `String`s because that API is stable.
 macro_rules! debug_value {
     (password, $value:expr) => {
-        &solder_common::secret::Secret::new(&$value)
+        &solder_client_base::secret::Secret::new(&$value)
     };
     (hashed_password, $value:expr) => {
         debug_value!(password, $value)
     };
     (token, $value:expr) => {
-        &solder_common::secret::Secret::new(&$value)
+        &solder_client_base::secret::Secret::new(&$value)
     };
     (url, $value:expr) => {
-        &solder_common::secret::SecretUrl::from($value.as_str())
+        &solder_client_base::secret::SecretUrl::from($value.as_str())
     };
     (near_url, $value:expr) => {
         debug_value!(url, $value)

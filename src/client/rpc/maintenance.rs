@@ -7,7 +7,7 @@
 //! - `message!`: `field: Type = protobuf number`, then the JSON name if it differs. Numbers from
 //!   1001 are Solder's additions to etcd's messages.
 
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::{AlarmAction, AlarmType, DowngradeAction, ResponseHeader};
 

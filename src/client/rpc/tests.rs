@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 
 use arbtest::arbitrary::{self, Unstructured};
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::proto::{Malformed, Wire, Writer};
 use super::*;

@@ -12,7 +12,7 @@
 //! - `oneof!`: `Variant(Type) = protobuf number "JSON name"`, for fields of which at most one is
 //!   set. A `message enum` is a whole message.
 
-use solder_common::types::Bytes;
+use solder_client_base::types::Bytes;
 
 use super::{EventType, FilterType, KeyValue, ResponseHeader};
 

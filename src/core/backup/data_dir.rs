@@ -22,13 +22,13 @@ use rustix::fs::{CWD, Dir, Mode, OFlags, openat, statvfs};
 use solder_base::system::{
     Owner, act_as_owner, check_links, foreign_link_error, if_exists, sync_directory, write_as_owner,
 };
+use solder_cli_base::{CliError, CliResult, Progress};
 use solder_cluster::board::record::{self, BoardName, Scope};
 use solder_cluster::board::swap::{self, ContentSwap};
 use solder_cluster::board::{has_data, tls_dir};
 use solder_cluster::startup;
 use solder_config::Sections;
 use solder_peer::TlsIdentity;
-use solder_process::{CliError, CliResult, Progress};
 use solder_replica::snapshot::SnapshotError;
 
 /// Reads an optional fact from a data directory, with the permissions of its owner.

@@ -7,9 +7,9 @@ use std::path::Path;
 use ring::digest::{Context, SHA256};
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::Bytes;
+use solder_cli_base::{CliError, CliResult, Progress};
 use solder_client::client::Client;
 use solder_client::rpc::SnapshotResponse;
-use solder_process::{CliError, CliResult, Progress};
 use solder_replica::snapshot::envelope;
 
 use crate::save::write_error;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use solder_base::types::is_private;
+use solder_cli_base::{CliError, CliResult, ErrorCode, progress};
 use solder_cluster::board::{self, Options};
 use solder_cluster::startup::{
     self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin,
 };
-use solder_process::{CliError, CliResult, ErrorCode, progress};
 use solder_replica::snapshot::{
     self, BlockReader, BlockSource as _, RestoreReport, SnapshotError, SnapshotExtract,
 };

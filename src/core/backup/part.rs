@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{Bytes, NodeId};
-use solder_process::CliResult;
+use solder_cli_base::CliResult;
 use solder_replica::snapshot::{Salvage, SnapshotExtract};
 
 use crate::restore::RestoreOutcome;

@@ -21,14 +21,14 @@ use std::path::Path;
 
 use async_io::block_on;
 use solder_base::types::{Command, EntryId, PutRequest};
+use solder_cli_base::systemd::poll;
+use solder_cli_base::{CliError, CliResult, ErrorCode, progress};
 use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT, STORAGE_DAMAGED};
 use solder_cluster::board::{self, record};
 use solder_cluster::remedy::{self, Card, Responders, Setup, THIS_BOARD};
 use solder_cluster::startup::{self, InheritedTokens, Predecessor, Recovery};
 use solder_config::{Settings, member_options};
 pub use solder_mvcc::store::Loss;
-use solder_process::systemd::poll;
-use solder_process::{CliError, CliResult, ErrorCode, progress};
 use solder_replica::snapshot::Salvage;
 
 use crate::data_dir::{self, Replacement};

@@ -1,7 +1,7 @@
 //! Undoes a restore, a recovery or a join that has failed.
 
-use solder_process::systemd::poll;
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::systemd::poll;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 
 use crate::board_part::Installation;
 use crate::data_dir::Replacement;

@@ -20,8 +20,8 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::retry_on_intr;
 use solder_base::input::percent_encode;
 use solder_base::system::if_exists;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_cluster::startup::BackupRelation;
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use crate::file::read_cluster;
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::Path;
 
 use solder_base::system::{if_exists, rename_durably, with_suffix};
-use solder_process::{CliError, CliResult, ErrorCode, go};
+use solder_cli_base::{CliError, CliResult, ErrorCode, go};
 
 use crate::board_part::BoardPart;
 use crate::file::Backup;

@@ -16,15 +16,15 @@ use solder_base::logging::{HIDDEN, hide_secrets};
 use solder_base::system::local_server::{self, DEFAULT_ADDRESS};
 use solder_base::system::{Owner, act_as_owner};
 use solder_base::types::KeyRange;
+use solder_cli_base::error::needs_login;
+use solder_cli_base::systemd::poll::{self, PollResult};
+use solder_cli_base::systemd::settings::Accounts;
+use solder_cli_base::systemd::{SystemctlError, Unit};
+use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 use solder_client::client::{Client, ClientError};
 use solder_cluster::board::{self, record};
 use solder_cluster::remedy::Setup;
 use solder_config::{Flags, HostInfo, Sections, Settings, Sources};
-use solder_process::error::needs_login;
-use solder_process::systemd::poll::{self, PollResult};
-use solder_process::systemd::settings::Accounts;
-use solder_process::systemd::{SystemctlError, Unit};
-use solder_process::{CliError, CliResult, ErrorCode, store};
 
 use crate::data_dir;
 

@@ -1,7 +1,7 @@
 //! The operator's choice of the access tokens that stay valid after a restore or a recovery.
 
 use solder_base::input;
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 
 /// Offers these tokens to the operator, and returns the reply if there is one.
 pub type TokenPrompt = fn(&[String]) -> Option<String>;

@@ -1,4 +1,4 @@
-//! Types and helpers that every crate of the server uses, including those of `solder-common`. This
+//! Types and helpers that every crate of the server uses, including those of `solder-client-base`. This
 //! crate is internal, and its API may change at any time.
 
 pub mod blocking;
@@ -13,4 +13,4 @@ pub mod time_slice;
 pub mod tls;
 pub mod types;
 
-pub use solder_common::{secret, signal};
+pub use solder_client_base::{secret, signal};

@@ -21,7 +21,7 @@
 //! invoked as `etcdctl`. Invoked as `etcd`, it runs the server.
 
 #[macro_use(errln)]
-extern crate solder_process;
+extern crate solder_cli_base;
 
 #[macro_use]
 mod output;
@@ -39,11 +39,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use solder_config::Dialect;
-pub use solder_process::error_codes;
-use solder_process::{
+pub use solder_cli_base::error_codes;
+use solder_cli_base::{
     CliError, CliResult, ErrorCode, Progress, Status, child, go, progress, store,
 };
+use solder_config::Dialect;
 
 use self::commands::client;
 pub use self::commands::cluster::snapshot::reject_stdin;

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use solder_base::logging;
 use solder_cluster::board;
-use solder_programs::{Program, alert};
+use solder_program_runner::{Program, alert};
 
 use crate::error::{ConfigError, ConflictError, ValueError};
 use crate::raw::RawSettings;

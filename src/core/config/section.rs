@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use solder_cluster::board::DeviceKeys;
-use solder_programs::Program;
+use solder_program_runner::Program;
 
 use crate::{
     ConfigError, Handling, KEYS, Key, ProgramSettings, Settings, SettingsReader, TableKind,

@@ -14,7 +14,7 @@ use solder_cluster::auth;
 use solder_cluster::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_cluster::join::JoinUrl;
 use solder_peer::{PeerUrl, Tls};
-use solder_programs::Program;
+use solder_program_runner::Program;
 
 use crate::{Dialect, ExtensionSettings, Sections, SettingLocation};
 

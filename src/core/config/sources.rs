@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 use solder_base::system::if_exists;
-use solder_programs::Program;
+use solder_program_runner::Program;
 
 use crate::error::ConfigError;
 use crate::file::{self, FileEntry, FileError};

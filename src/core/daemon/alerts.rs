@@ -8,7 +8,7 @@ use smol::channel::{Sender, bounded};
 use solder_api::{Api, send_alerts};
 use solder_cluster::member::Cluster;
 use solder_config::Settings;
-use solder_programs::{Program, ProgramRunner};
+use solder_program_runner::{Program, ProgramRunner};
 
 use super::Executor;
 

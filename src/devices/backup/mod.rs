@@ -6,7 +6,7 @@ mod salvage;
 
 #[cfg(feature = "gpio")]
 use {
-    solder_base::types::Bytes, solder_process::CliResult, solder_replica::snapshot::Salvage,
+    solder_base::types::Bytes, solder_cli_base::CliResult, solder_replica::snapshot::Salvage,
     std::path::Path,
 };
 

@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use solder_base::types::Bytes;
+use solder_cli_base::CliResult;
+use solder_cli_base::systemd::RUNTIME_DIR;
 use solder_cluster::board;
 use solder_device_logic::controller::{OffOverride, SavedOutputs, SavedState};
 use solder_device_logic::{BoardList, DeviceName, KeyPart};
 use solder_device_runtime::states_in_memory;
 use solder_mvcc::store::Store;
-use solder_process::CliResult;
-use solder_process::systemd::RUNTIME_DIR;
 use solder_replica::snapshot::read_prefix;
 
 /// Shown as the client that has switched an output off.

@@ -11,15 +11,15 @@ use log::LevelFilter;
 use serde::Serialize;
 use solder_base::logging;
 use solder_cli::{Format, Output, Printer, Report, crash, sections};
+use solder_cli_base::systemd::config_copy::{self, ConfigCopy};
+use solder_cli_base::systemd::next_start;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_cluster::board::is_in_use;
 use solder_config::{Flags, ProgramSettings};
 use solder_device_logic::Level;
 use solder_device_runtime::{
     DeviceSettings, HardwareError, HardwareKind, drive_named_to_safe_levels, drive_to_safe_levels,
 };
-use solder_process::systemd::config_copy::{self, ConfigCopy};
-use solder_process::systemd::next_start;
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::{crash_handler, guards, running_config, server_settings};
 use crate::settings::HasDevices as _;

@@ -10,11 +10,11 @@
 
 use solder_base::system::act_as_owner;
 use solder_cli::{Output, sections};
+use solder_cli_base::systemd::config_copy::ConfigCopy;
+use solder_cli_base::systemd::settings::config_context;
+use solder_cli_base::{CliError, CliResult};
 use solder_config::{Flags, ProgramSettings, Sources};
 use solder_device_runtime::GuardFile;
-use solder_process::systemd::config_copy::ConfigCopy;
-use solder_process::systemd::settings::config_context;
-use solder_process::{CliError, CliResult};
 
 use super::server_settings;
 

@@ -2,8 +2,8 @@
 
 use solder_base::input;
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{DEVICES, DeviceKind, Level, Overview};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 async fn overview(session: &Session) -> CliResult<Overview> {
     let body = session.client.request_text("GET", "/devices").await?;

@@ -30,11 +30,11 @@ use solder_base::types::Bytes;
 #[cfg(feature = "gpio")]
 use solder_cli::Action;
 use solder_cli::{Commands, Outline, Session};
+use solder_cli_base::{CliError, CliResult};
 use solder_client::rpc::WireEnds;
 #[cfg(feature = "gpio")]
 use solder_config::{ProgramSettings, Settings, Sources};
 use solder_device_logic::{DeviceName, KeyPart};
-use solder_process::{CliError, CliResult};
 
 use self::outline::OUTLINE;
 #[cfg(feature = "gpio")]

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 
 use rustix::process::geteuid;
 use solder_base::system::{runtime_directory, write_atomic};
+use solder_cli_base::systemd::config_copy;
 use solder_config::Sources;
-use solder_process::systemd::config_copy;
 
 const FILE: &str = "running-config.json";
 

@@ -6,10 +6,10 @@
 //! and environment are then unknown.
 
 use solder_cli::sections;
+use solder_cli_base::systemd::config_copy::{self, ConfigCopy};
+use solder_cli_base::systemd::next_start;
+use solder_cli_base::{CliError, CliResult};
 use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
-use solder_process::systemd::config_copy::{self, ConfigCopy};
-use solder_process::systemd::next_start;
-use solder_process::{CliError, CliResult};
 
 /// The settings of `solder.service`, unless a caller outside that unit selects another server with
 /// flags or environment variables.

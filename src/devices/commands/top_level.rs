@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use solder_cli::{ClientNeeds, Context};
-use solder_process::CliResult;
+use solder_cli_base::CliResult;
 
 use super::{fail_safe, gpio, run_device};
 

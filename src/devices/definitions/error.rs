@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use solder_cli_base::{CliError, ErrorCode};
 use solder_device_runtime::RenameNotes;
-use solder_process::{CliError, ErrorCode};
 
 use super::device_flags::HARDWARE_KEYS;
 use crate::suggestions::quote;

@@ -8,12 +8,12 @@ use std::{env, io};
 
 use solder_base::system::{create_private, sync_directory};
 use solder_cli::sections;
+use solder_cli_base::systemd::config_copy::ConfigCopy;
+use solder_cli_base::systemd::config_edit::{FileEdit, require_permission};
+use solder_cli_base::systemd::{Restart, Unit, UnitState, reload_service};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_config::{ConfigError, Definition, Item, Settings, Sources, TableName};
 use solder_device_runtime::RenameNotes;
-use solder_process::systemd::config_copy::ConfigCopy;
-use solder_process::systemd::config_edit::{FileEdit, require_permission};
-use solder_process::systemd::{Restart, Unit, UnitState, reload_service};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::device_flags::parse_value;
 use super::error::DefineError;

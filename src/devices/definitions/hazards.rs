@@ -1,8 +1,8 @@
 //! Finds the ways in which a new definition can run a load that the old one kept off.
 
 use solder_cli::prompt;
+use solder_cli_base::CliResult;
 use solder_device_runtime::DeviceConfig;
-use solder_process::CliResult;
 use toml::{Table, Value};
 
 use super::device_flags::DeviceFlags;

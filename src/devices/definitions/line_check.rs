@@ -1,10 +1,10 @@
 //! Checks the line of a device before its definition is written.
 
+use solder_cli_base::{CliError, CliResult};
 use solder_device_runtime::{
     DeviceConfig, DeviceSettings, HardwareError, HardwareKind, HardwareProblem, check_hardware,
     parse_line_name,
 };
-use solder_process::{CliError, CliResult};
 
 use super::error::DefineError;
 

@@ -10,12 +10,12 @@ use solder_base::signal::within;
 use solder_base::system::{ListenAddress, act_as_owner, is_own_address};
 use solder_base::types::KeyRange;
 use solder_cli::Session;
+use solder_cli_base::systemd::Unit;
+use solder_cli_base::{CliResult, store};
 use solder_client::client::{Client, Endpoint, Options};
 use solder_cluster::board::record::BoardName;
 use solder_config::Settings;
 use solder_device_logic::{BoardList, Overview};
-use solder_process::systemd::Unit;
-use solder_process::{CliResult, store};
 
 use super::error::DefineError;
 use super::stored_keys::StoredKeys;

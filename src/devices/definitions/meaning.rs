@@ -4,12 +4,12 @@
 //! correction, after which the conditions mean what their author intended. Only the user can tell.
 
 use solder_cli::{Session, prompt, sections};
+use solder_cli_base::CliResult;
+use solder_cli_base::systemd::Unit;
+use solder_cli_base::systemd::config_copy::ConfigCopy;
 use solder_config::Settings;
 use solder_device_logic::{DeviceName, KeyPart, describe_stored, is_unit_replaced};
 use solder_device_runtime::DeviceConfig;
-use solder_process::CliResult;
-use solder_process::systemd::Unit;
-use solder_process::systemd::config_copy::ConfigCopy;
 
 use super::error::DefineError;
 use super::local_server::LocalServer;

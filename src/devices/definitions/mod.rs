@@ -23,8 +23,8 @@ pub(crate) mod meaning;
 pub(crate) mod new_name;
 pub(crate) mod stored_keys;
 
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_config::Settings;
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use self::device_flags::DeviceFlags;
 use crate::settings::DeviceExtras;

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use solder_base::system::act_as_owner;
 use solder_base::types::{self, KeyRange};
+use solder_cli_base::{CliError, CliResult, store};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::RangeRequest;
 use solder_device_logic::{Combine, DEVICES, DeviceName, KeyPart, inputs_of};
 use solder_mvcc::store::{RangeCursor, SliceLimits};
-use solder_process::{CliError, CliResult, store};
 use solder_replica::snapshot::{Replay, open_offline};
 
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };

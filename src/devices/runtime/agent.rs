@@ -27,7 +27,7 @@ use solder_device_logic::controller::{
     RestartCounts, Restarts, SavedOutputs, SavedState,
 };
 use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
-use solder_programs::{Program, ProgramRunner};
+use solder_program_runner::{Program, ProgramRunner};
 
 use super::capacity::{CapacityMonitor, DeviceCounts};
 use super::clock::{ClockMonitor, unix_time_of_zero};

@@ -131,7 +131,7 @@ mod tests {
     use std::fs;
     use std::time::Duration;
 
-    use solder_programs::Program;
+    use solder_program_runner::Program;
 
     use super::*;
     use crate::{GpioBackend, Pwm, PwmTarget, SensorConfig};

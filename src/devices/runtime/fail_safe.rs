@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use solder_base::system::act_as_owner;
 use solder_device_logic::controller::{OutputMemory, SavedState, StartLevel, start_level};
 use solder_device_logic::{Level, LineMode};
-use solder_programs::ProgramRunner;
+use solder_program_runner::ProgramRunner;
 
 use super::chip_file;
 use super::guard_file::GuardFile;

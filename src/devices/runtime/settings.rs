@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use solder_device_logic::controller::{CounterSpec, DeviceSpec, Dimming, NumberSpec, Role};
 use solder_device_logic::{Bias, LineMode, Location, OutputRules};
-use solder_programs::Program;
+use solder_program_runner::Program;
 
 use super::capacity::DeviceCounts;
 use super::hardware::SensorConfig;

@@ -7,7 +7,7 @@ use async_io::Timer;
 use serde::Deserialize;
 use solder_base::input::percent_encode;
 use solder_cli::Session;
-use solder_process::{CliError, CliResult, ErrorCode, store};
+use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 use solder_service_runtime::{
     Instance, InstanceId, SingletonState, dns_label, validate_id, validate_name,
 };

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use solder_base::types::KeyRange;
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult};
 use solder_client::internal::RawListing;
 use solder_client::rpc::RangeResponse;
-use solder_process::{CliError, CliResult};
 use solder_service_runtime::{
     Instance, InstanceId, SERVICES_PREFIX, parse_instance_key, validate_name,
 };

@@ -8,9 +8,9 @@ use async_io::Timer;
 use serde_json::Value;
 use solder_base::input::percent_encode;
 use solder_cli::Session;
+use solder_cli_base::systemd::server_down;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_client::internal::{BoardError, ErrorKind, PlainError, ServiceBoard, TemporaryInstance};
-use solder_process::systemd::server_down;
-use solder_process::{CliError, CliResult, ErrorCode};
 use solder_service_runtime::{Definition, Instance, InstanceId, UNCHANGED_MARKER};
 
 /// How long a command waits for the first check.

@@ -7,8 +7,8 @@ use serde::Serialize;
 use solder_base::input::percent_encode;
 use solder_base::types::KeyRange;
 use solder_cli::Session;
+use solder_cli_base::CliResult;
 use solder_client::rpc::DeleteRangeRequest;
-use solder_process::CliResult;
 use solder_service_runtime::{InstanceId, SingletonState};
 
 use super::listing::parse_json;

@@ -7,7 +7,7 @@ mod status;
 use clap::{ArgMatches, FromArgMatches as _, Subcommand};
 use solder_api::status::ReceivedStatus;
 use solder_cli::{Action, Commands, Context, Outline};
-use solder_process::CliResult;
+use solder_cli_base::CliResult;
 
 #[derive(Subcommand)]
 enum ServicesCommand {

@@ -4,8 +4,8 @@ use std::cell::OnceCell;
 
 use clap::{Args, Parser, ValueEnum};
 use solder_cli::{GlobalArgs, LongRunning, Session};
+use solder_cli_base::CliResult;
 use solder_client::client::Client;
-use solder_process::CliResult;
 use solder_service_runtime::SingletonKeys;
 
 use crate::singleton;

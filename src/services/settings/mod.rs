@@ -6,7 +6,7 @@ use solder_config::{
     BoardFacts, ConfigError, ExtensionSettings, Key, ProgramSettings, Section, Settings,
     SettingsReader, Stage, TableKind,
 };
-use solder_programs::Program;
+use solder_program_runner::Program;
 use solder_service_runtime::ServiceSettings;
 
 use crate::Services;

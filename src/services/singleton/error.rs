@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use solder_base::dbus;
+use solder_cli_base::CliError;
 use solder_client::client::ClientError;
-use solder_process::CliError;
 
 use super::settings::SettingError;
 

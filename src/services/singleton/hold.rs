@@ -15,10 +15,10 @@ use sd_notify::NotifyState;
 use smol::LocalExecutor;
 use smol::channel::{self, Sender};
 use solder_base::signal::{Signal, returning, within};
+use solder_cli_base::store;
 use solder_client::client::ClientError;
 use solder_client::internal::KeepAlive;
 use solder_client::rpc::KeyValue;
-use solder_process::store;
 
 use super::error::{Result, SingletonError};
 use super::floating_ip::FloatingIp;

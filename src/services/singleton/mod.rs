@@ -28,8 +28,8 @@ mod state_dir;
 mod tool;
 mod unit;
 
+use solder_cli_base::{CliError, CliResult, Status};
 use solder_client::client::Client;
-use solder_process::{CliError, CliResult, Status};
 
 use self::error::{Retry, SingletonError};
 use self::state_dir::StateDir;

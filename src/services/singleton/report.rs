@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 
 use solder_base::logging::hide_secrets;
 use solder_base::types::Bytes;
+use solder_cli_base::store;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{DeleteRangeRequest, PutRequest};
-use solder_process::store;
 use solder_service_runtime::{Instance, SingletonHolder, SingletonKeys};
 
 const NO_LEASE: i64 = 0;

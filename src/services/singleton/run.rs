@@ -17,10 +17,10 @@ use futures_lite::future::or;
 use sd_notify::NotifyState;
 use solder_base::input;
 use solder_base::signal::{returning, within};
+use solder_cli_base::child;
 use solder_client::client::Client;
 use solder_client::internal::Turn;
 use solder_client::rpc::KeyValue;
-use solder_process::child;
 use solder_service_runtime::SingletonKeys;
 
 use super::Connect;

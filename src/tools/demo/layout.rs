@@ -22,7 +22,7 @@ use std::process::{self, Command, Stdio};
 use std::{env, slice};
 
 use solder_base::system::{PortReservation, if_exists};
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 
 use super::house;
 use crate::render::quote;

@@ -38,7 +38,7 @@ use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::{Job, finished, returning, within};
 use solder_base::system::local_server::DEFAULT_ADDRESS;
 use solder_cli::{Printer, values};
-use solder_process::{CliError, CliResult, child};
+use solder_cli_base::{CliError, CliResult, child};
 
 use self::layout::{DemoLayout, member_name};
 use self::member::{MemberProcess, OutputLine};

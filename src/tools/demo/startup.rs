@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_cli_base::CliResult;
+use solder_cli_base::error::needs_login;
 use solder_client::rpc::InviteRequest;
-use solder_process::CliResult;
-use solder_process::error::needs_login;
 
 use super::FAILOVER_MEMBERS_MIN;
 use super::web_ui::client;

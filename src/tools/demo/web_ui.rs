@@ -10,9 +10,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_cli_base::store;
 use solder_client::client::{Client, Endpoint, Options};
 use solder_client::rpc::RangeRequest;
-use solder_process::store;
 
 use super::house;
 

@@ -10,7 +10,7 @@ use solder_base::types::{PRIVATE_PREFIX, TASK_ERRORS_PREFIX};
 use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Label, Limit,
 };
-use solder_programs::alert::ALERTS;
+use solder_program_runner::alert::ALERTS;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyKind {

@@ -22,9 +22,9 @@ use clap::{Args, value_parser};
 use solder_backup::file::reject_directory;
 use solder_base::types::{Bytes, is_private};
 use solder_cli::{ClientNeeds, Session, os_bytes, reject_stdin};
+use solder_cli_base::{CliError, CliResult, go};
 use solder_device_logic::controller::SavedState;
 use solder_device_logic::{DeviceName, KeyPart, Overview, replace_units};
-use solder_process::{CliError, CliResult, go};
 
 use self::file::ExportFile;
 use self::kinds::Omitted;

@@ -6,10 +6,10 @@ use std::path::Path;
 use solder_backup::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, is_private};
 use solder_cli::Session;
+use solder_cli_base::store::{self, RangeCursor};
+use solder_cli_base::{CliResult, Progress};
 use solder_client::client::{Client, ClientError};
 use solder_device_logic::{DEVICES, DeviceRegistry, KeyRow, Overview};
-use solder_process::store::{self, RangeCursor};
-use solder_process::{CliResult, Progress};
 use solder_replica::snapshot::{Block, BlockReader, BlockSource, SnapshotError};
 
 use super::kinds::KeyKind;

@@ -25,8 +25,8 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_base::types::reserved::MIRROR_PREFIX;
+use solder_cli_base::store;
 use solder_client::rpc::{KeyValue, RequestOp, TxnRequest};
-use solder_process::store;
 
 /// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half.
 /// Every transaction writes the checkpoint, so it must stay small.

@@ -11,10 +11,10 @@ use solder_cli::{
     ClientNeeds, Endpoints, Format, GlobalArgs, LongRunning, Output, Report, Session, os_bytes,
     prompt,
 };
+use solder_cli_base::{CliError, CliResult};
 use solder_client::client::{Endpoint, Security};
 use solder_client::rpc::AuthenticateRequest;
 use solder_device_logic::DEVICES;
-use solder_process::{CliError, CliResult};
 
 use crate::mirror::{self, ExistingKeys, MirrorEvent, MirrorOptions, MirrorReport, Remote};
 use crate::problem::problems_prefix;

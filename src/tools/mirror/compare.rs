@@ -14,9 +14,9 @@
 //! names the cluster in a request's error.
 
 use solder_base::types::Bytes;
+use solder_cli_base::store::{self, RangeCursor};
+use solder_cli_base::{Progress, go};
 use solder_client::rpc::{KeyValue, RangeRequest};
-use solder_process::store::{self, RangeCursor};
-use solder_process::{Progress, go};
 
 use super::checkpoint::Checkpoint;
 use super::order::{LeasedKeys, TargetCopy};

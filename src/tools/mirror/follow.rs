@@ -17,10 +17,10 @@ use std::{mem, slice};
 
 use futures_lite::future::poll_once;
 use solder_base::signal;
+use solder_cli_base::store::{self, ChangeStream};
 use solder_client::client::ClientError;
 use solder_client::internal::within;
 use solder_client::rpc::{EventType, KeyValue, RangeRequest, WatchResponse};
-use solder_process::store::{self, ChangeStream};
 
 use super::writer::{BatchWriter, fits_transaction};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, checkpoint, is_copied};

@@ -13,12 +13,12 @@
 //!
 //! `.on(side)` names the cluster in a request's error.
 
+use solder_cli_base::store;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
     ClusterIdentityRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
     ResponseHeader,
 };
-use solder_process::store;
 
 use super::checkpoint::{Checkpoint, HistoryMark, Sample};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys};

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use solder_cli_base::store;
 use solder_client::client::Stream;
 use solder_client::internal::within;
 use solder_client::rpc::{
     self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
     StreamCall as _,
 };
-use solder_process::store;
 
 use super::{MirrorError, MirrorResult, OnSide as _, Route};
 

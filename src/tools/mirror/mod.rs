@@ -42,10 +42,10 @@ use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Bytes, KeyRange, TASK_ERRORS_PREFIX};
+use solder_cli_base::backoff::{Backoff, RECONNECT};
+use solder_cli_base::{CliError, CliResult, ErrorCode, child, go};
 use solder_client::client::{Client, Options};
-use solder_process::backoff::{Backoff, RECONNECT};
-use solder_process::{CliError, CliResult, ErrorCode, child, go};
-use solder_programs::alert::ALERTS;
+use solder_program_runner::alert::ALERTS;
 
 use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};

@@ -16,8 +16,8 @@
 //! `.on(side)` names the cluster in a request's error.
 
 use solder_base::types::Bytes;
+use solder_cli_base::{Progress, store};
 use solder_client::rpc::KeyValue;
-use solder_process::{Progress, store};
 
 use super::writer::BatchWriter;
 use super::{MirrorResult, OnSide as _, Side};

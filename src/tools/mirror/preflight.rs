@@ -11,8 +11,8 @@
 //!
 //! `.on(side)` names the cluster in a request's error.
 
+use solder_cli_base::{go, store};
 use solder_client::rpc::{KeyValue, ResponseHeader};
-use solder_process::{go, store};
 
 use super::checkpoint::Checkpoint;
 use super::identity::{cluster_id, random_identity, reject_same_cluster, source_mismatch};

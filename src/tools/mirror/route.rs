@@ -7,10 +7,10 @@
 use std::cell::Cell;
 
 use solder_base::types::{AuthError, Bytes, KeyRange};
+use solder_cli_base::{CliError, ErrorCode, store};
 use solder_client::client::{Client, ClientError, Options};
 use solder_client::internal::ErrorKind;
 use solder_client::rpc::{RangeRequest, ResponseHeader};
-use solder_process::{CliError, ErrorCode, store};
 
 use super::remote;
 

@@ -13,8 +13,8 @@
 
 use solder_base::types::KeyRange;
 use solder_base::types::reserved::MIRROR_PREFIX;
+use solder_cli_base::{go, store};
 use solder_client::rpc::{KeyValue, ResponseHeader};
-use solder_process::{go, store};
 
 use super::checkpoint::{self, Checkpoint, HistoryMark};
 use super::identity::{cluster_id, has_history, source_mismatch};

@@ -16,8 +16,8 @@ use std::mem;
 
 use solder_base::types::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_OPS_MAX};
 use solder_base::types::{Bytes, is_private};
+use solder_cli_base::{go, store};
 use solder_client::rpc::{KeyValue, PutRequest, RangeRequest, RequestOp};
-use solder_process::{go, store};
 
 use super::checkpoint::{Checkpoint, FOREIGN_MAX};
 use super::leases::LeaseCopier;

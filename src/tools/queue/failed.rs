@@ -11,9 +11,9 @@
 
 use solder_base::types::Bytes;
 use solder_base::types::limits::KEY_BYTES_MAX;
+use solder_cli_base::store::{self, delete, mod_revision_is, put};
 use solder_client::client::ClientError;
 use solder_client::rpc::{Compare, KeyValue, RequestOp};
-use solder_process::store::{self, delete, mod_revision_is, put};
 
 use super::job::Job;
 use super::keys::{ClientResult, KeyKind, Queue, UNMOVABLE};

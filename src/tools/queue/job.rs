@@ -4,8 +4,8 @@
 //! keys at one revision. If it finds no job, it watches for changes after that revision.
 
 use solder_base::types::Bytes;
+use solder_cli_base::store::{self, mod_revision_is};
 use solder_client::rpc::{Compare, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use solder_process::store::{self, mod_revision_is};
 
 use super::keys::{Attempts, ClientResult, KeyKind, Queue};
 

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use solder_base::types::{Bytes, KeyRange};
+use solder_cli_base::{CliResult, store};
 use solder_client::client::Client;
-use solder_process::{CliResult, store};
 
 use super::keys::{Attempts, KeyKind, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
 

@@ -11,7 +11,7 @@ mod transitions;
 
 use solder_base::secret::random_secret;
 use solder_base::types::{Bytes, KeyRange, hex};
-use solder_process::{CliError, CliResult, ErrorCode, store};
+use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 
 use self::keys::KeyKind;
 pub(crate) use self::keys::{Queue, QueueName};

@@ -22,11 +22,11 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use solder_base::input;
 use solder_base::signal::{Signal, returning, sleep_until};
 use solder_base::types::Bytes;
+use solder_cli_base::backoff::RECONNECT;
+use solder_cli_base::child::Child;
+use solder_cli_base::{CliError, CliResult, ErrorCode, child, go, store, turn};
 use solder_client::client::ClientError;
 use solder_client::internal::Turn;
-use solder_process::backoff::RECONNECT;
-use solder_process::child::Child;
-use solder_process::{CliError, CliResult, ErrorCode, child, go, store, turn};
 
 use super::job::{Job, NextJob};
 use super::keys::{KeyKind, QUEUES, Queue, WORKER_LOST};

@@ -15,9 +15,9 @@
 use std::time::Duration;
 
 use solder_base::{input, system};
+use solder_cli_base::store::{self, delete, mod_revision_is, put};
 use solder_client::internal::equal;
 use solder_client::rpc::{Compare, CompareOperand, CompareTarget, KeyValue, RequestOp, TxnRequest};
-use solder_process::store::{self, delete, mod_revision_is, put};
 
 use super::job::Job;
 use super::keys::{ClientResult, KeyKind, Queue};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use solder_cli::{ClientNeeds, Format, LongRunning, Output, Report, Session, values};
-use solder_process::{CliError, CliResult};
+use solder_cli_base::{CliError, CliResult};
 
 use crate::problem::problems_prefix;
 use crate::render::{self, OutputFile, ReloadCommands, RenderReport, Template};

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_process::{CliError, CliResult, ErrorCode, go};
+use solder_cli_base::{CliError, CliResult, ErrorCode, go};
 
 use super::locked_file::LockedFile;
 use super::{new_mode, quote, shell};

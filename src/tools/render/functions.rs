@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use minijinja::value::{Enumerator, Kwargs, Object, Serde, from_args};
 use minijinja::{Environment, Error, ErrorKind, Value};
 use serde_json::json;
-use solder_process::go;
+use solder_cli_base::go;
 use solder_service_runtime::{Instance, InstanceId, SERVICES_PREFIX, parse_instance_key};
 
 use super::filters::{BYTE_ORDER_MARK, is_word, require_defined, template_error};

@@ -33,8 +33,8 @@ use async_io::Timer;
 use futures_lite::future::or;
 use sd_notify::NotifyState;
 use serde::Serialize;
-use solder_process::backoff::jitter;
-use solder_process::{CliResult, child};
+use solder_cli_base::backoff::jitter;
+use solder_cli_base::{CliResult, child};
 
 pub(crate) use self::file::{OutputFile, ReloadCommands};
 use self::render_loop::RenderLoop;

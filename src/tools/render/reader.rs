@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_io::block_on;
 use memchr::memmem;
 use solder_base::types::{Bytes, KeyRange};
+use solder_cli_base::go;
+use solder_cli_base::store::{RangeCursor, range_at};
 use solder_client::client::{Client, ClientError};
-use solder_process::go;
-use solder_process::store::{RangeCursor, range_at};
 
 /// Limits the data that a template reads. All of it is held in memory, along with the output.
 const BYTES_MAX: usize = 16 << 20;

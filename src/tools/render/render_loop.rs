@@ -14,10 +14,10 @@ use async_io::Timer;
 use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
+use solder_cli_base::backoff::{Backoff, RECONNECT, RERUN, jitter};
+use solder_cli_base::store::{self, ChangeStream};
+use solder_cli_base::{CliResult, child};
 use solder_client::client::{Client, ClientError};
-use solder_process::backoff::{Backoff, RECONNECT, RERUN, jitter};
-use solder_process::store::{self, ChangeStream};
-use solder_process::{CliResult, child};
 
 use super::RenderReport;
 use super::file::OutputFile;

@@ -18,9 +18,9 @@ use futures_lite::future::or;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use solder_base::input::write_duration;
 use solder_base::signal::returning;
-use solder_process::child::Child;
-use solder_process::go;
-use solder_process::systemd::OwnUnit;
+use solder_cli_base::child::Child;
+use solder_cli_base::go;
+use solder_cli_base::systemd::OwnUnit;
 
 /// How many bytes from the end of the output an error message includes.
 const REASON_BYTES_MAX: u64 = 800;

@@ -10,8 +10,8 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use solder_base::blocking::unblock;
 use solder_base::input;
+use solder_cli_base::{CliError, CliResult, ErrorCode, go};
 use solder_client::client::Client;
-use solder_process::{CliError, CliResult, ErrorCode, go};
 
 use super::filters::{self, BYTE_ORDER_MARK, require_defined};
 use super::functions::RenderContext;

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::or;
 use serde::Deserialize;
-use solder_common::input::percent_encode;
-use solder_common::types;
+use solder_client_base::input::percent_encode;
+use solder_client_base::types;
 
 use super::{Device, is_offline};
 use crate::client::retry::RetryPolicy;

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::Stream;
-use solder_common::signal::within;
-use solder_common::types::KeyRange;
+use solder_client_base::signal::within;
+use solder_client_base::types::KeyRange;
 
 use super::report::Report;
 use super::{Device, DeviceHealth, DeviceState};

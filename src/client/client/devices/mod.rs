@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use solder_common::input::{self, percent_encode};
+use solder_client_base::input::{self, percent_encode};
 
 pub use self::command::TICKET_HEADER;
 use self::command::command_error;

@@ -9,9 +9,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use solder_common::input::percent_encode;
-use solder_common::signal::within;
-use solder_common::system::is_own_address;
+use solder_client_base::input::percent_encode;
+use solder_client_base::signal::within;
+use solder_client_base::system::is_own_address;
 
 use super::KEY_PREFIX;
 use crate::client::plain::send_plain_with;

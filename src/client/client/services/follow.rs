@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures_lite::Stream;
 use futures_lite::future::poll_once;
-use solder_common::signal::within;
-use solder_common::types::KeyRange;
+use solder_client_base::signal::within;
+use solder_client_base::types::KeyRange;
 
 use super::{KEY_PREFIX, ServiceInstance, Services, normalize_name};
 use crate::client::events::{EventSource, Events};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::Deserialize;
-use solder_common::types::KeyRange;
+use solder_client_base::types::KeyRange;
 
 use super::{KEY_PREFIX, Services, normalize_name};
 use crate::client::{ClientError, Error, ErrorKind};
@@ -38,7 +38,7 @@ pub struct ServiceInstance {
 impl ServiceInstance {
     /// Returns `HOST:PORT`, for `TcpStream::connect` or a URL. An IPv6 address has brackets.
     pub fn address(&self) -> String {
-        solder_common::input::url::join_port(&self.host, self.port)
+        solder_client_base::input::url::join_port(&self.host, self.port)
     }
 }
 

@@ -32,7 +32,7 @@ impl Client {
 
 /// Returns the name as keys and paths have it. The server applies the remaining rules for names.
 fn normalize_name(text: &str) -> Result<String, Error> {
-    let name = solder_common::input::unquote(text).to_ascii_lowercase();
+    let name = solder_client_base::input::unquote(text).to_ascii_lowercase();
 
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.chars().all(is_allowed) {

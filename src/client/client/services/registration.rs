@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use async_channel::{Receiver, Sender};
 use async_executor::Task;
 use async_io::Timer;
-use solder_common::signal::within;
+use solder_client_base::signal::within;
 
 use super::{BoardError, Service, ServiceBoard, Services, TemporaryInstance};
 use crate::client::{Client, ClientError, Endpoint, Error, Health, background};

@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use solder_base::system::host_name;
-use solder_process::systemd::Unit;
-use solder_process::{CliError, CliResult};
+use solder_cli_base::systemd::Unit;
+use solder_cli_base::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind, is_writable_by};
 use super::install::REPLACED_DIR;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use solder_base::system::{Owner, if_exists, sync_directory};
-use solder_process::systemd::settings::Accounts;
+use solder_cli_base::systemd::settings::Accounts;
 
 /// A board part is held in memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;

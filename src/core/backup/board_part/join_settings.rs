@@ -4,8 +4,8 @@
 //! `solder join`. `replace` and `force-new-cluster` would act a second time.
 
 use solder_base::input;
+use solder_cli_base::systemd::environment;
 use solder_config::JOIN_KEYS;
-use solder_process::systemd::environment;
 
 /// Removes these settings from a config file, an environment file or a unit's drop-in. Any other
 /// file stays the same, byte for byte.

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use solder_base::system::Owner;
+use solder_cli_base::systemd::config_copy::ConfigCopy;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_cluster::board;
 use solder_cluster::board::record::BoardName;
 use solder_config::{Item, Sections, Settings, Sources};
 use solder_peer::TlsIdentity;
-use solder_process::systemd::config_copy::ConfigCopy;
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::{BoardPart, join_settings};
 use crate::server::{Process, Server};

@@ -34,9 +34,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use solder_process::systemd::environment;
-use solder_process::systemd::settings::ENVIRONMENT_FILE;
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::systemd::environment;
+use solder_cli_base::systemd::settings::ENVIRONMENT_FILE;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_replica::snapshot::envelope;
 
 use self::entry::{Entry, EntryKind, is_administrator};

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use solder_base::system::{host_name, if_exists};
 use solder_base::types::NodeId;
-use solder_process::systemd::settings::ENVIRONMENT_FILE;
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::systemd::settings::ENVIRONMENT_FILE;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_replica::snapshot::SnapshotExtract;
 
 use super::entry::{Entry, EntryKind};

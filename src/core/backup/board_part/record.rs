@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 use solder_base::secret::random_secret;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::hex;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_cluster::board::record::{
     self, BoardName, CheckedFile, FileError, RESTORED, SETTINGS, Scope,
 };
@@ -20,7 +21,6 @@ use solder_cluster::board::{self};
 use solder_cluster::member::CaBackup;
 use solder_config::Sources;
 use solder_peer::IdentityError;
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::entry::read_regular_file;
 use crate::{Parts, data_dir, part};

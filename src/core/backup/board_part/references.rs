@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use solder_base::input;
-use solder_process::systemd::environment;
+use solder_cli_base::systemd::environment;
 
 /// The `PATH` of a systemd service.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];

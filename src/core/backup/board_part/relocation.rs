@@ -6,9 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use rustix::process::geteuid;
-use solder_process::systemd::UNITS_DIR;
-use solder_process::systemd::settings::ENVIRONMENT_FILE;
-use solder_process::{CliError, CliResult};
+use solder_cli_base::systemd::UNITS_DIR;
+use solder_cli_base::systemd::settings::ENVIRONMENT_FILE;
+use solder_cli_base::{CliError, CliResult};
 
 use super::entry::{Entry, EntryKind};
 use super::{BoardPart, LocalBoard, NotSaved};

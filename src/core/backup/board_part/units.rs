@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use solder_base::system::if_exists;
-use solder_process::systemd::{UNITS_DIR, environment};
+use solder_cli_base::systemd::{UNITS_DIR, environment};
 
 use crate::Parts;
 

@@ -11,7 +11,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use ring::digest::{Context, SHA256};
-use solder_process::{Progress, progress};
+use solder_cli_base::{Progress, progress};
 
 use super::bbolt::{self, Database};
 use super::error::ImportError::{self, Damaged};

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{AuthState, ClusterId, EntryId, Membership, Revision, USERS_ROW};
-use solder_process::progress;
+use solder_cli_base::progress;
 use solder_replica::snapshot::{
     self, Block, BlockSource, Head, SnapshotError, SnapshotExtract, SnapshotSummary,
 };

@@ -14,10 +14,10 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{AuthState, LeaseId, Revision, limits};
+use solder_cli_base::progress;
 use solder_client::internal::protobuf;
 use solder_client::rpc::proto::Wire;
 use solder_mvcc::store::Lease;
-use solder_process::progress;
 
 use super::auth::AuthBuilder;
 use super::bbolt::{Cursor, Database, Row};

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use solder_cli_base::systemd::Unit;
+use solder_cli_base::systemd::config_edit::{FileEdit, require_permission};
+use solder_cli_base::systemd::settings::ENVIRONMENT_FILE;
+use solder_cli_base::{CliError, CliResult};
 use solder_cluster::join::JoinUrl;
 use solder_config::{Item, Sections, Settings, Sources};
-use solder_process::systemd::Unit;
-use solder_process::systemd::config_edit::{FileEdit, require_permission};
-use solder_process::systemd::settings::ENVIRONMENT_FILE;
-use solder_process::{CliError, CliResult};
 
 pub struct ConfigFiles<'a> {
     unit: &'a Unit,

@@ -1,7 +1,7 @@
 //! Why `solder join` failed, and whether the board could join without its data.
 
-use solder_process::systemd::poll::WaitError;
-use solder_process::{CliError, ErrorCode};
+use solder_cli_base::systemd::poll::WaitError;
+use solder_cli_base::{CliError, ErrorCode};
 
 #[derive(Debug, derive_more::Display)]
 pub enum JoinError {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use solder_base::signal::join_all;
 use solder_base::types::CallTimeouts;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_config::Sections;
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use crate::data_dir;
 use crate::server::Server;

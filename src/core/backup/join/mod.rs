@@ -27,11 +27,11 @@ mod wait;
 use std::path::Path;
 
 use solder_base::system::Owner;
+use solder_cli_base::systemd::{Unit, poll};
+use solder_cli_base::{CliError, CliResult};
 use solder_cluster::remedy::Setup;
 use solder_cluster::{board, startup};
 use solder_config::Settings;
-use solder_process::systemd::{Unit, poll};
-use solder_process::{CliError, CliResult};
 
 pub use self::config_file::ConfigFiles;
 pub use self::error::JoinError;

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use solder_cli_base::error::needs_login;
+use solder_cli_base::systemd::Unit;
+use solder_cli_base::systemd::poll::{self, PollResult};
+use solder_cli_base::{CliError, errln};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, conditions};
 use solder_config::Settings;
-use solder_process::error::needs_login;
-use solder_process::systemd::Unit;
-use solder_process::systemd::poll::{self, PollResult};
-use solder_process::{CliError, errln};
 
 use super::error::JoinError;
 use super::url_cluster::{ClusterQuery, UrlCluster};

@@ -18,10 +18,10 @@
 
 use solder_base::input;
 use solder_base::types::{AuthState, ROOT};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_cluster::startup::{
     BackupRelation, InheritedTokens, Predecessor, TokenLedger, TokenState,
 };
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use crate::file::Backup;
 use crate::tokens::{self, TokenPrompt};

@@ -1,9 +1,9 @@
 //! Creates a data directory from a backup, as `etcdutl snapshot restore` does.
 
 use solder_base::types::ClusterId;
+use solder_cli_base::{CliResult, progress};
 use solder_cluster::board::Options;
 use solder_cluster::startup::{InheritedTokens, RestoreConfig};
-use solder_process::{CliResult, progress};
 use solder_replica::snapshot::RestoreReport;
 
 use crate::data_dir;

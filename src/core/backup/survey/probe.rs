@@ -12,11 +12,11 @@ use std::time::{Duration, SystemTime};
 use solder_base::signal::join_all;
 use solder_base::system::act_as_owner;
 use solder_base::types::{ClusterId, EntryId, MemberRow, NodeId};
+use solder_cli_base::{CliError, CliResult};
 use solder_cluster::board;
 use solder_cluster::startup::Predecessor;
 use solder_config::Settings;
 use solder_peer::{ExchangeError, Greeting, MemberListClient, PeerUrl, Tls, TlsIdentity};
-use solder_process::{CliError, CliResult};
 
 use crate::survey::members::display_name;
 

@@ -20,4 +20,4 @@ pub use number::{IntegerError, parse_bool, parse_integer, strip_hex_prefix};
 pub use path::{PathError, expand_home, home};
 pub use server_url::{Url, UrlError};
 pub use size::{SizeError, SizeStyle, format_size, parse_size};
-pub use solder_common::input::*;
+pub use solder_client_base::input::*;

@@ -9,7 +9,7 @@ mod priority;
 mod sockets;
 mod storage;
 
-pub use solder_common::system::is_own_address;
+pub use solder_client_base::system::is_own_address;
 
 pub use self::block_device::BlockDevice;
 pub use self::files::{

@@ -1,5 +1,5 @@
 //! The TLS code of servers: their settings, which clients they accept, and reloads of their files.
-//! It builds on `solder_common::tls`, which decides which servers a client trusts.
+//! It builds on `solder_client_base::tls`, which decides which servers a client trusts.
 //!
 //! This module opens no sockets, and does not map certificates to members or clients.
 
@@ -14,7 +14,7 @@ mod server;
 mod signers;
 mod system;
 
-pub use solder_common::tls::*;
+pub use solder_client_base::tls::*;
 
 pub use self::ciphers::CipherSuites;
 pub use self::client_verifier::ClientVerifier;

@@ -4,12 +4,12 @@ use std::ffi::{OsStr, OsString};
 
 use clap::ValueEnum as _;
 use solder_base::input;
-pub(crate) use solder_process::error_format::is_json;
+pub(crate) use solder_cli_base::error_format::is_json;
 
 use crate::Format;
 
 pub(crate) fn set(format: Format) {
-    solder_process::error_format::set_json(format == Format::Json);
+    solder_cli_base::error_format::set_json(format == Format::Json);
 }
 
 /// Finds the format in a command line that may not parse. `default` applies without the flag. An

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use solder_process::terminal::{escape_controls, escape_line};
+use solder_cli_base::terminal::{escape_controls, escape_line};
 
 use crate::{CliError, ErrorCode, Format};
 

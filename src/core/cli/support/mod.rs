@@ -16,4 +16,4 @@ pub(crate) mod tips;
 pub mod values;
 pub(crate) mod verbs;
 
-pub(crate) use solder_process::{backoff, error, systemd};
+pub(crate) use solder_cli_base::{backoff, error, systemd};

@@ -8,10 +8,10 @@ use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::CliResult;
 use solder_device_logic::{
     Automation, AutomationStatus, DeviceState, KeyPart, Overview, describe_stored,
 };
-use solder_process::CliResult;
 
 use super::list::filter_board;
 use super::{conditions, legacy, limit, lookup_stored, output_key, requests, rule, rule_edit};

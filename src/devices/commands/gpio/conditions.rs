@@ -2,11 +2,11 @@
 
 use clap::Args;
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult};
 use solder_device_logic::{
     Comparison, DeviceName, DeviceState, Health, Overview, Phrase, PhraseError, RuleCondition,
     UnitId,
 };
-use solder_process::{CliError, CliResult};
 
 use super::{lookup, lookup_stored, rounded_with_unit, short_names};
 use crate::suggestions::quote;

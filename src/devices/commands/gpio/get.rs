@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{DeviceName, DeviceState, Health};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::{lookup, numeric_value, own_board, with_unit};
 

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize, Serializer};
 use solder_base::input;
 use solder_base::logging::{format_local, format_utc};
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::{CliError, CliResult};
 use solder_device_logic::{DeviceKind, DeviceState};
 use solder_device_runtime::OnTime;
-use solder_process::{CliError, CliResult};
 
 use super::list::{LOCAL_TIME_FORMAT, describe_cause};
 use super::{lookup, requests, since};

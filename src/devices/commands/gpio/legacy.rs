@@ -2,11 +2,11 @@
 
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::CliResult;
+use solder_cli_base::terminal::escape_line;
 use solder_device_logic::{
     Automation, Combine, DeviceName, DeviceState, OutputKey, Overview, describe_stored,
 };
-use solder_process::CliResult;
-use solder_process::terminal::escape_line;
 
 use super::output_key;
 use crate::suggestions::quote;

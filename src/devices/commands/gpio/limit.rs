@@ -10,11 +10,11 @@ use async_io::Timer;
 use clap::Args;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{
     Control, DeviceName, DeviceState, Health, KeyPart, Limit, OutputKey, Overview, Priority,
     RuleCondition, RuleConditionStatus, describe_stored,
 };
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
 use super::{conditions, is_orphan, lookup, lookup_stored, output_key, output_state, requests};

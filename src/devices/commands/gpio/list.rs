@@ -7,11 +7,11 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 use solder_base::input::natural_order;
 use solder_cli::{Format, Output, Report, Session, board_order};
+use solder_cli_base::CliResult;
 use solder_device_logic::controller::ShownCause;
 use solder_device_logic::{
     BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview, PendingLevel,
 };
-use solder_process::CliResult;
 
 use super::rounded_with_unit;
 

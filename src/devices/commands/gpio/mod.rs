@@ -32,9 +32,9 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use solder_cli::{Session, values};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Level, Overview, WiringError};
 use solder_device_runtime::{parse_device_name, resolve_device};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use self::automations::{ListArgs, RulesCommand};
 use self::response::{CancelReport, PressReport};

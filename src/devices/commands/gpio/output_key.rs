@@ -2,6 +2,7 @@
 
 use solder_base::types::{self, CompareValue, KeyRange, LeaseId, Revision, TxnOp};
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 use solder_client::internal::equal;
 use solder_client::rpc::{
     Compare, CompareOperand, CompareTarget, PutRequest, RequestOp, TxnRequest,
@@ -9,7 +10,6 @@ use solder_client::rpc::{
 use solder_device_logic::{
     AutomationError, DeviceName, Edit, EditError, KeyPart, OutputKey, Overview, Plan, WiringError,
 };
-use solder_process::{CliError, CliResult, ErrorCode, store};
 
 use super::{corrections, legacy, rejected};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_cli::Session;
+use solder_cli_base::CliResult;
 use solder_device_logic::Overview;
-use solder_process::CliResult;
 
 use super::{lookup, requests};
 

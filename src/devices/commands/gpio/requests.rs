@@ -8,10 +8,10 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_client::client::ClientError;
 use solder_client::internal::{ErrorClass, ErrorKind, Fault};
 use solder_device_logic::{Action, Command, DeviceName, DeviceState, Overview};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::response::CommandResponse;
 

@@ -6,11 +6,11 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::input;
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{
     Automation, AutomationStatus, DeviceName, Form, IfUnknown, KeyPart, Level, OutputKey, Overview,
     RuleCondition, RuleOptions, describe_stored, parse_level,
 };
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::automations::{self, Entry};
 use super::rule_edit::{self, ChangeArgs};

@@ -4,11 +4,11 @@
 use clap::Args;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{
     Automation, Combine, DeviceName, Form, OutputKey, Overview, RuleCondition, Trigger,
     describe_stored,
 };
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::{conditions, legacy, lookup, lookup_stored, output_key, output_state, windows};
 use crate::suggestions::command_for;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use solder_cli::{Session, values};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_device_logic::{Action, Command, Level, Number};
-use solder_process::{CliError, CliResult, ErrorCode};
 
 use super::requests::{self, UserCommand};
 use super::response::CommandReport;

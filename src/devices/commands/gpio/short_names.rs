@@ -8,8 +8,8 @@
 
 use solder_base::input;
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult};
 use solder_device_logic::{DeviceName, Overview};
-use solder_process::{CliError, CliResult};
 
 use super::automations::{COMBINE_SOURCE, LIMIT_SOURCE, RulesCommand, SCHEDULE_SOURCE};
 use super::{GpioCommand, own_board, requests};

@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 
 use serde::{Serialize, Serializer};
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::CliResult;
 use solder_device_logic::{
     Combine, Control, DeviceName, DeviceState, Health, KeyPart, Overview, Priority, PriorityRow,
     RuleCondition, RuleConditionStatus, describe_stored,
 };
-use solder_process::CliResult;
 
 use super::automations::{describe_progress, with_readings};
 use super::get::{DeviceReport, require_online};

@@ -10,11 +10,11 @@ use std::time::Duration;
 use clap::Args;
 use solder_base::input;
 use solder_cli::{Session, values};
+use solder_cli_base::{CliError, CliResult};
 use solder_device_logic::{
     Automation, DeviceName, Form, Gesture, IfUnknown, KeyPart, Level, OutputKey, Overview, Trigger,
     Wire, describe_stored, parse_level,
 };
-use solder_process::{CliError, CliResult};
 
 use super::automations::SCHEDULE_SOURCE;
 use super::conditions::ConditionArgs;

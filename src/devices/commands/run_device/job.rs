@@ -1,11 +1,11 @@
 //! Finds the program that a name such as `blinds`, `service/web` or `alert/send` stands for.
 
 use solder_cli::sections;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_config::ProgramSettings;
 use solder_device_logic::parse_level;
 use solder_device_runtime::{HardwareKind, SensorSource};
-use solder_process::{CliError, CliResult, ErrorCode};
-use solder_programs::{Program, ProgramError, alert};
+use solder_program_runner::{Program, ProgramError, alert};
 
 use crate::settings::HasDevices as _;
 
@@ -53,9 +53,11 @@ impl Job {
     /// Runs the program as a child of this process, and returns its output.
     pub(super) fn run(&self) -> Result<String, ProgramError> {
         match &self.input {
-            Input::Nothing => smol::block_on(solder_programs::run(&self.program, None)),
-            Input::HealthCheck => smol::block_on(solder_programs::run_check(&self.program)),
-            Input::Level(level) => smol::block_on(solder_programs::run(&self.program, Some(level))),
+            Input::Nothing => smol::block_on(solder_program_runner::run(&self.program, None)),
+            Input::HealthCheck => smol::block_on(solder_program_runner::run_check(&self.program)),
+            Input::Level(level) => {
+                smol::block_on(solder_program_runner::run(&self.program, Some(level)))
+            }
             Input::Alert(json) => smol::block_on(alert::run(&self.program, json)),
             Input::FileCheck => match self.program.check() {
                 Ok(()) => Ok(String::new()),

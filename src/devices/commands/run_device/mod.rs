@@ -12,10 +12,10 @@ use clap::Args;
 use rustix::process::geteuid;
 use serde::Serialize;
 use solder_cli::{Format, Output, Printer, Report, sections};
+use solder_cli_base::systemd::Unit;
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
-use solder_process::systemd::Unit;
-use solder_process::{CliError, CliResult, ErrorCode};
-use solder_programs::{ProgramError, ProgramRunner, alert};
+use solder_program_runner::{ProgramError, ProgramRunner, alert};
 
 use self::job::Job;
 use super::server_settings;

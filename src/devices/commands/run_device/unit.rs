@@ -22,10 +22,10 @@ use rustix::net::sockopt::socket_peercred;
 use rustix::net::{Shutdown, shutdown};
 use rustix::process::{WaitOptions, wait};
 use solder_cli::sections;
+use solder_cli_base::systemd::config_copy::ConfigCopy;
+use solder_cli_base::{CliError, CliResult};
 use solder_config::ProgramSettings;
-use solder_process::systemd::config_copy::ConfigCopy;
-use solder_process::{CliError, CliResult};
-use solder_programs::{ProgramError, encode_response};
+use solder_program_runner::{ProgramError, encode_response};
 
 use super::RunDeviceArgs;
 use super::job::Job;
@@ -79,7 +79,7 @@ fn read_request() -> CliResult<String> {
 }
 
 /// Exits if the caller closes the socket too early, for example because the server has crashed.
-/// That kills an output's program, whose process group `solder_programs::run` ties to this process.
+/// That kills an output's program, whose process group `solder_program_runner::run` ties to this process.
 fn exit_with_caller() {
     let file_type = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
     if file_type != Ok(FileType::Socket) {

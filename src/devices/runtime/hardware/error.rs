@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use solder_base::input::write_duration;
-use solder_programs::{ProgramError, ProgramFileError};
+use solder_program_runner::{ProgramError, ProgramFileError};
 
 use super::line_names::LineNameError;
 use super::sandbox::HiddenDir;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use solder_base::blocking::unblock;
 use solder_device_logic::controller::SensorSpec;
-use solder_programs::{Program, ProgramRunner};
+use solder_program_runner::{Program, ProgramRunner};
 
 use super::SYSFS_ROOT;
 use super::error::{HardwareError, SensorError};

@@ -37,7 +37,7 @@ use solder_device_runtime::{
     Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, PwmTarget, SensorConfig, SensorSource,
     parse_line_name, unit_of_sensor, validate_name,
 };
-use solder_programs::Program;
+use solder_program_runner::Program;
 
 use self::topic::{TOPIC_KEYS, TopicTableError};
 use self::virtual_device::{NUMBER_KEYS, NumberTableError, SWITCH_KEYS};

@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::signal::{join_all, within};
 use solder_cli::{Format, Output, Report, Session};
-use solder_process::{CliError, CliResult};
+use solder_cli_base::{CliError, CliResult};
 use solder_service_runtime::{Instance, InstanceId};
 
 use super::instance::InstanceEntry;

@@ -18,7 +18,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use solder_cli::{ClientNeeds, LongRunning, Session};
-use solder_process::{CliError, CliResult};
+use solder_cli_base::{CliError, CliResult};
 use solder_service_runtime::{InstanceId, validate_id, validate_name};
 
 use self::description::ServiceArgs;

@@ -4,8 +4,8 @@
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session, board_order};
+use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 use solder_client::rpc::EventType;
-use solder_process::{CliError, CliResult, ErrorCode, store};
 use solder_service_runtime::{
     Instance, InstanceId, SingletonState, Status, dns_label, parse_instance_key,
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_service_runtime::{InstanceId, validate_name};
 
 use super::InstanceArgs;

@@ -12,8 +12,8 @@ use serde::Serialize;
 use solder_base::input::write_duration;
 use solder_base::signal::within;
 use solder_cli::{Format, Output, Report, Session, values};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_client::internal::ErrorKind;
-use solder_process::{CliError, CliResult, ErrorCode};
 use solder_service_runtime::{Instance, InstanceId};
 
 use super::instance::{InstanceEntry, address_text, has_tags};

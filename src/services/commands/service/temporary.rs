@@ -14,9 +14,9 @@ use std::process::Command as Process;
 use async_io::Timer;
 use futures_lite::future::or;
 use solder_cli::Session;
+use solder_cli_base::child::{self, Child};
+use solder_cli_base::{CliError, CliResult};
 use solder_client::internal::TemporaryInstance;
-use solder_process::child::{self, Child};
-use solder_process::{CliError, CliResult};
 
 use super::description::ServiceArgs;
 use crate::client::local_board::{Description, LocalBoard};

@@ -14,7 +14,7 @@ use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, unbounded};
 use smol::{LocalExecutor, Task};
 use solder_base::signal::{returning, sleep_until};
-use solder_programs::ProgramRunner;
+use solder_program_runner::ProgramRunner;
 
 use super::health::resume::{Restart, SavedCheck};
 use super::local::LocalInstance;

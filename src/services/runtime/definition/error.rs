@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use solder_base::input::{self, DurationError, IntegerError};
 use solder_base::secret::SecretUrl;
-use solder_programs::ParseProgramError;
+use solder_program_runner::ParseProgramError;
 
 use super::KEYS;
 use crate::NameError;

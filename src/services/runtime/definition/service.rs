@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_base::secret::Secret;
-use solder_programs::Program;
+use solder_program_runner::Program;
 
 use super::fields::{INTERVAL_MIN, ParsedFields, TIMEOUT_MIN};
 use super::{CheckDefinition, Definition, DefinitionError, ServiceValueError};

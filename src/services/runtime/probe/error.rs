@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use solder_programs::ProgramError;
+use solder_program_runner::ProgramError;
 
 use super::ForbiddenHost;
 

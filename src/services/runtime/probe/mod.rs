@@ -16,7 +16,7 @@ mod url;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use solder_programs::{Program, ProgramRunner};
+use solder_program_runner::{Program, ProgramRunner};
 
 use self::consul::ConsulHttpOptions;
 pub use self::error::CheckError;

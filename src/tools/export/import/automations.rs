@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::Bytes;
+use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 use solder_client::client::Client;
 use solder_client::internal::ErrorKind;
 use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceState, FeedbackIndex, Health,
     KeyPart, Limit, Overview, Rule, WiringError, check_rule_count, inputs_of,
 };
-use solder_process::{CliError, CliResult, ErrorCode, store};
 
 use super::plan::{Change, ERRORS_MAX, Plan, Problem};
 use crate::export::file::ParsedFile;

@@ -25,9 +25,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use solder_base::types::Bytes;
 use solder_cli::{Session, os_bytes};
+use solder_cli_base::{CliError, CliResult, ErrorCode, go, store};
 use solder_client::client::Client;
 use solder_device_logic::Normalizer;
-use solder_process::{CliError, CliResult, ErrorCode, go, store};
 
 use self::plan::{Change, ERRORS_MAX, Plan, Problem};
 use self::report::ImportReport;

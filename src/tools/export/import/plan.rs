@@ -6,8 +6,8 @@ use std::fmt;
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::Bytes;
 use solder_base::types::limits::{KEY_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
+use solder_cli_base::go;
 use solder_device_logic::{KeyPart, Normalizer, PhraseError};
-use solder_process::go;
 
 use super::order::Boundary;
 use super::{limits, spelling};

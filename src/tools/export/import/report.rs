@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report};
-use solder_process::go;
+use solder_cli_base::go;
 
 use super::plan::{Change, Plan};
 use super::values::ChangedValues;

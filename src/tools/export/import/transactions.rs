@@ -10,10 +10,10 @@
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::Bytes;
 use solder_base::types::limits::{COMMAND_BYTES_MAX, TXN_OPS_MAX};
+use solder_cli_base::{CliError, CliResult, ErrorCode, Progress, go, store};
 use solder_client::client::{Client, ClientError};
 use solder_client::internal::ErrorKind;
 use solder_client::rpc::TxnRequest;
-use solder_process::{CliError, CliResult, ErrorCode, Progress, go, store};
 
 use super::order::Boundary;
 use super::plan::Change;

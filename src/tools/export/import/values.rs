@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use solder_cli::Output;
-use solder_process::go;
+use solder_cli_base::go;
 
 use super::plan::Change;
 use crate::export::file::TextOrBase64;

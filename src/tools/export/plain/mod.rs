@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::Bytes;
 use solder_base::types::limits::KEY_BYTES_MAX;
-use solder_process::go;
+use solder_cli_base::go;
 
 pub(super) use self::directory::read_directory;
 use self::dotenv::DotenvError::{self, Escape, Section, Variable};

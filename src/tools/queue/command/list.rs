@@ -3,7 +3,7 @@
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use solder_cli::{Format, Output, Report, Session};
-use solder_process::CliResult;
+use solder_cli_base::CliResult;
 
 use crate::queue::Queue;
 use crate::queue::list::{self, KeyCounts, ListedJob};

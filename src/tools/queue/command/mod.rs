@@ -11,7 +11,7 @@ use serde::Serialize;
 use solder_cli::{
     ClientNeeds, Format, LongRunning, Output, Printer, Report, Session, os_bytes, read_value,
 };
-use solder_process::{CliError, CliResult, ErrorCode};
+use solder_cli_base::{CliError, CliResult, ErrorCode};
 
 use crate::queue::{self, Queue, QueueName, RetryCounts, requeue_failed};
 

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session, values};
-use solder_process::CliResult;
+use solder_cli_base::CliResult;
 
 use crate::queue::take::{self, WorkerOptions};
 use crate::queue::{Queue, QueueName};

@@ -9,8 +9,8 @@ use solder_base::blocking::unblock;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALERT_FAILED, SERVICE_DOWN};
 use solder_cluster::member::Cluster;
-use solder_programs::alert::{self, Alert};
-use solder_programs::{Program, ProgramError, ProgramFileError, ProgramRunner};
+use solder_program_runner::alert::{self, Alert};
+use solder_program_runner::{Program, ProgramError, ProgramFileError, ProgramRunner};
 
 use super::tracker::Transition;
 use crate::status::{Consequence, describe_consequences};

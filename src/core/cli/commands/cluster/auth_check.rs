@@ -1,7 +1,7 @@
 //! Names the clients that `auth enable` is about to lock out.
 
 use solder_api::AnonymousClients;
-use solder_process::terminal::escape_line;
+use solder_cli_base::terminal::escape_line;
 
 use crate::support::prompt;
 use crate::{CliError, CliResult, ErrorCode, Session};

@@ -19,10 +19,10 @@ use futures_lite::future::or;
 use solder_base::input;
 use solder_base::signal::within;
 use solder_base::types::Bytes;
+use solder_cli_base::turn::release;
 use solder_client::client::ClientError;
 use solder_client::internal::Turn;
 use solder_client::rpc::{KeyValue, RangeResponse};
-use solder_process::turn::release;
 
 use crate::child::Child;
 use crate::{

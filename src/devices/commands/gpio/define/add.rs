@@ -2,8 +2,8 @@
 
 use clap::Args;
 use solder_cli::{Session, print_new_warnings};
+use solder_cli_base::CliResult;
 use solder_device_logic::DeviceName;
-use solder_process::CliResult;
 
 use super::device_report::DeviceReport;
 use super::{note_if_it_stays_off, parse_name};

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report};
+use solder_cli_base::{CliResult, Progress};
 use solder_device_logic::DeviceState;
-use solder_process::{CliResult, Progress};
 
 use crate::commands::gpio::{numeric_value, with_unit};
 use crate::definitions::files::{DeviceFile, ServiceFiles};

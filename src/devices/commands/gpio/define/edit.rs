@@ -4,10 +4,10 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::input;
 use solder_cli::{Format, Output, Report, Session, print_new_warnings, prompt, sections};
+use solder_cli_base::CliResult;
 use solder_config::Settings;
 use solder_device_logic::{DeviceName, Level};
 use solder_device_runtime::{DeviceChanges, DeviceConfig, DeviceSettings};
-use solder_process::CliResult;
 use toml::{Table, Value};
 
 use super::device_report::DeviceReport;

@@ -9,8 +9,8 @@ pub(super) mod remove;
 pub(super) mod rename;
 
 use solder_base::input;
+use solder_cli_base::{CliError, CliResult};
 use solder_device_runtime::{DeviceConfig, validate_name};
-use solder_process::{CliError, CliResult};
 
 use crate::suggestions::quote;
 

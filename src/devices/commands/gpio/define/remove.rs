@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
+use solder_cli_base::{CliError, CliResult};
 use solder_device_logic::DeviceName;
 use solder_device_runtime::record_deletion;
-use solder_process::{CliError, CliResult};
 
 use super::parse_name;
 use crate::definitions::files::ServiceFiles;

@@ -11,10 +11,10 @@ use clap::Args;
 use solder_base::system::rename_durably;
 use solder_base::types::crash_point;
 use solder_cli::Session;
+use solder_cli_base::{CliError, CliResult, Progress};
 use solder_config::Settings;
 use solder_device_logic::{DeviceName, DeviceState};
 use solder_device_runtime::RenameNotes;
-use solder_process::{CliError, CliResult, Progress};
 
 use self::report::RenameReport;
 use super::parse_name;
