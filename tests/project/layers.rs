@@ -40,7 +40,7 @@ const LAYERS: &[LayeredDir] = &[
     LayeredDir {
         path: "core/cluster",
         bottom_up: &[
-            &["clock", "remedy"],
+            &["clock"],
             &["auth"],
             &["board"],
             &["threads"],
@@ -139,7 +139,11 @@ fn layers_import_only_lower_layers() {
 /// Small files can hide a large object. A type that outgrows this limit needs to give a job away.
 #[test]
 fn no_type_of_raft_or_the_engine_has_methods_in_more_than_ten_files() {
-    for (dir, largest_type) in [("src/core/raft", "Node"), ("src/core/cluster/engine", "Engine")] {
+    for (dir, largest_type) in [
+        ("src/core/raft", "Node"),
+        ("src/core/engine", "Engine"),
+        ("src/core/cluster/engine", "EngineHandle"),
+    ] {
         let mut files_by_type = BTreeMap::<String, BTreeSet<_>>::new();
         for (file, code) in sources_without_tests(repo_path(dir)) {
             for line in code.lines() {

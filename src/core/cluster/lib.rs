@@ -14,7 +14,6 @@
 //! | `engine` | the main thread's event loop |
 //! | `threads` | the WAL, store and flush threads |
 //! | `board` | this board's options, data directory, hardware id and addresses |
-//! | `remedy` | the choice between rejoining, recovering and restoring |
 //! | `auth`, `clock` | credentials, passwords and rights; the time of day |
 //!
 //! A module imports only those below it: see `tests/project/layers.rs`.
@@ -30,6 +29,7 @@ pub mod join;
 pub mod member;
 mod membership;
 pub mod recipes;
-pub mod remedy;
 pub mod startup;
 mod threads;
+
+pub use solder_engine::remedy;

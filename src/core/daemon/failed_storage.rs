@@ -12,6 +12,7 @@ use futures_lite::future;
 use solder_base::blocking::unblock;
 use solder_base::system::write_atomic;
 use solder_base::types::scaled_timeout;
+use solder_cluster::board::storage_failure;
 use solder_cluster::board::{self, FailureKind, OpenError, StorageFailure, record};
 use solder_cluster::member::{FatalError, Member, OpenedMember};
 use solder_cluster::startup::open_without_storage;
@@ -31,8 +32,8 @@ const RUN_TIME_MIN: Duration = Duration::from_mins(15);
 /// Opens the member without its storage, if that is what has caused `error`.
 pub(super) fn open(settings: &Settings, error: ServeError) -> Result<OpenedMember, ServeError> {
     let failure = match &error {
-        ServeError::Open(error) => StorageFailure::from_open_error(error),
-        ServeError::Identity(error) => StorageFailure::from_key_error(error),
+        ServeError::Open(error) => storage_failure::of_open_error(error),
+        ServeError::Identity(error) => storage_failure::of_key_error(error),
         _ => None,
     };
     let Some(failure) = failure.filter(|failure| keeps_running(settings, failure.kind)) else {

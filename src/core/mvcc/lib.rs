@@ -12,6 +12,8 @@
 //!
 //! `store/damage` has all handling of damage, and can be skipped. So can the caches and `sorted`.
 
+#![cfg_attr(not(test), forbid(clippy::disallowed_methods))]
+
 pub mod lease;
 pub mod store;
 pub mod watch;

@@ -41,6 +41,8 @@
 //! Raft's snapshot. Each `bugs.has(..)` is a deliberate bug that only a test can turn on, to show
 //! that the tests find it.
 
+#![cfg_attr(not(test), forbid(clippy::disallowed_methods))]
+
 mod additions;
 mod codec;
 mod message;

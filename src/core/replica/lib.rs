@@ -30,6 +30,8 @@
 //! effects. Effects of one kind must be performed in order. Effects of different kinds need not
 //! wait for each other.
 
+#![cfg_attr(not(test), forbid(clippy::disallowed_methods))]
+
 pub mod autopilot;
 pub mod boot;
 mod catch_up;

@@ -53,6 +53,8 @@
 //!
 //! `damage` has all handling of damage, and `inspect` prints a WAL. Both can be skipped.
 
+#![cfg_attr(not(test), forbid(clippy::disallowed_methods))]
+
 mod batch;
 mod damage;
 mod directory;

@@ -32,6 +32,8 @@
 //! - To *catch up* is to act on a change of unknown age, such as one that happened while the board
 //!   was offline.
 
+#![cfg_attr(not(test), forbid(clippy::disallowed_methods))]
+
 mod action;
 mod automation;
 mod automation_error;

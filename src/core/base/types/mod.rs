@@ -46,5 +46,7 @@ pub use reserve::ReservePurpose;
 pub use reserved::{TASK_ERRORS_PREFIX, USERS_ROW};
 pub use solder_client_base::types::*;
 pub use start::{ProcessStart, StartHistory};
-pub use test_hooks::{crash_point, pause_point, relaxed_deadline, scaled_timeout, test_variable};
+pub use test_hooks::{
+    HAS_TEST_HOOKS, crash_point, pause_point, relaxed_deadline, scaled_timeout, test_variable,
+};
 pub use users::{AuthChange, AuthState, PasswordHash, Permission, ROOT, User, check_users_size};

@@ -11,7 +11,7 @@ use std::{env, fs, process, thread};
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Whether this build has the test hooks and the deliberate bugs.
-pub(super) const HAS_TEST_HOOKS: bool = cfg!(debug_assertions);
+pub const HAS_TEST_HOOKS: bool = cfg!(debug_assertions);
 
 /// Reads an environment variable that only has an effect in a debug build.
 pub fn test_variable(name: &str) -> Option<String> {

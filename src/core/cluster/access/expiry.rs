@@ -157,11 +157,11 @@ impl Access {
             .expiring_tokens()
             .iter()
             .any(|(_, token)| token.is_expired() || token.needs_date());
-        if !has_work || !self.engine.view().has_leader() {
+        if !has_work || !self.engine.status().has_leader() {
             return Ok(());
         }
 
-        if !self.engine.view().is_leader() {
+        if !self.engine.status().is_leader {
             Timer::after(Duration::from_millis(fastrand::u64(FOLLOWER_DELAY_MS))).await;
         }
 

@@ -29,6 +29,7 @@ use std::rc::Rc;
 
 use futures_lite::FutureExt as _;
 use solder_base::types::Term;
+use solder_raft::Node;
 
 pub use self::console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console};
 pub use self::error::AccessError;
@@ -43,8 +44,9 @@ pub use self::unit_token::{SCHEME as UNIT_SCHEME, issue as issue_unit_token};
 pub use self::url::{AccessUrl, AccessUrlError};
 use crate::auth::{Credential, Rights};
 use crate::certificates::Certificates;
-use crate::engine::{Engine, EngineEvent, Waiters};
+use crate::engine::{EngineHandle, Waiters};
 use crate::join::Joining;
+use solder_engine::EngineEvent;
 
 /// A credential that was valid when it was presented, and its rights.
 pub struct TokenGrant {
@@ -56,7 +58,7 @@ pub struct TokenGrant {
 
 /// Users, logins and access tokens.
 pub struct Access {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     certificates: Rc<Certificates>,
     /// Creates the cluster's CA if the first access token needs one.
     joining: Rc<Joining>,
@@ -75,11 +77,11 @@ pub struct Access {
 
 impl Access {
     pub(crate) fn new(
-        engine: Rc<Engine>,
+        engine: Rc<EngineHandle>,
         certificates: Rc<Certificates>,
         joining: Rc<Joining>,
     ) -> Access {
-        let term_at_start = engine.raft().term();
+        let term_at_start = engine.read_raft(Node::term);
         Access {
             term_at_start,
             engine,
@@ -167,7 +169,7 @@ impl Access {
     pub fn may_have_expired_unseen(&self, name: &str) -> bool {
         let cache = self.cache.borrow();
         let Some(token) = cache.tokens().get(name) else { return false };
-        let has_kept_leader = self.engine.raft().term() == self.term_at_start;
+        let has_kept_leader = self.engine.read_raft(Node::term) == self.term_at_start;
         !token.lease.is_none() && !token.has_known_end() && !has_kept_leader
     }
 

@@ -28,7 +28,7 @@ use solder_base::types::{Bytes, ClusterId, LeaseId, Membership, NodeId, from_hex
 use crate::auth::{AccessToken, Rights};
 use crate::clock::{self, BootInstant};
 use crate::engine::internal_keys::decode_hex;
-use crate::threads::token_feed::TokenRow;
+use solder_engine::storage::token_feed::TokenRow;
 
 /// The number of expired tokens to remember: as many as can exist at one time.
 const EXPIRED_MAX: usize = 1000;

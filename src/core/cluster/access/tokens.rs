@@ -189,7 +189,7 @@ impl Access {
     /// `--initial-cluster` cannot: its members authenticate each other in another way, or not at
     /// all.
     fn check_ca(&self) -> Result<(), AccessError> {
-        let can_create = self.engine.view().is_alone()
+        let can_create = self.engine.status().is_alone()
             && self.engine.options().membership.peer_network.is_some();
         if self.certificates.has_ca() || can_create { Ok(()) } else { Err(AccessError::NoCa) }
     }
@@ -274,7 +274,7 @@ impl Access {
     /// Replicates the remaining time of the tokens' leases before the leader stops. The next leader
     /// resumes counting from this checkpoint, even if it does not know the date.
     pub(crate) async fn checkpoint_token_leases(&self) {
-        if !self.engine.view().is_leader() {
+        if !self.engine.status().is_leader {
             return;
         }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
+use solder_engine::options::MemberIds;
 
 use super::checksum_line::{self, Integrity};
 use super::migrate;
@@ -106,6 +107,10 @@ pub enum IdentityDamage {
 }
 
 impl Identity {
+    pub(crate) fn ids(&self) -> MemberIds {
+        MemberIds { cluster: self.cluster, member: self.member, incarnation: self.incarnation }
+    }
+
     /// Returns the file without its checksum.
     pub(super) fn encode(&self) -> Result<String, toml::ser::Error> {
         // 0 means unknown, and TOML cannot store a number above `i64::MAX`.

@@ -10,15 +10,15 @@ pub(crate) mod data_dir;
 pub(crate) mod device_keys;
 pub(crate) mod former_cluster;
 pub(crate) mod hardware;
+pub(crate) mod host;
 pub(crate) mod identity;
 pub(crate) mod ids;
 mod migrate;
 pub(crate) mod open_error;
 pub(crate) mod options;
 pub mod record;
-pub(crate) mod repair_log;
 mod start_markers;
-pub(crate) mod storage_failure;
+pub mod storage_failure;
 pub mod store_crashes;
 pub mod swap;
 
@@ -34,6 +34,7 @@ pub use self::data_dir::{
 pub use self::device_keys::DeviceKeys;
 pub use self::former_cluster::has_former_peer;
 pub use self::hardware::Hardware;
+pub use self::host::has_recorded_damage;
 pub use self::identity::{DATA_FORMAT, IdentityDamage};
 pub use self::open_error::{OpenError, UnusableStore};
 pub use self::options::{
@@ -41,5 +42,4 @@ pub use self::options::{
     LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, QuotaRecovery,
     REQUEST_TIMEOUT, RecoveryOptions, StorageOptions, TimingOptions,
 };
-pub use self::repair_log::has_recorded_damage;
 pub use self::storage_failure::{FailureKind, StorageFailure};

@@ -3,7 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use solder_base::types::{ClusterId, Command};
+use solder_base::types::ClusterId;
+use solder_engine::UnsupportedLevel;
 use solder_mvcc::store::StoreError;
 use solder_peer::IdentityError;
 use solder_replica::boot::LogGap;
@@ -12,7 +13,7 @@ use solder_wal::{WalDamage, WalError};
 
 use super::identity::{DATA_FORMAT, IdentityDamage};
 use super::options::Options;
-use crate::remedy::{self, Card, Responders, Setup};
+use solder_engine::remedy::{self, Card, Responders, Setup};
 
 /// Why a member does not start: one line with the problem, the file, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -55,11 +56,8 @@ pub enum OpenError {
          disk is writable and has free space, and start Solder again"
     )]
     CannotRaiseFormat { path: PathBuf, error: io::Error },
-    #[error(
-        "the cluster uses feature level {cluster_level}, but this version of Solder supports only \
-         levels up to {supported}. Install the version that the other members run"
-    )]
-    UnsupportedLevel { cluster_level: u32, supported: u32 },
+    #[error(transparent)]
+    UnsupportedLevel(#[from] UnsupportedLevel),
     #[error(
         "{path} belongs to cluster {found}, but member.toml belongs to cluster {expected}. This \
          data directory contains files from another data directory"
@@ -166,15 +164,4 @@ fn describe_process(pid: Option<u32>) -> String {
         Some(pid) => format!("process {pid}"),
         None => "another process".to_owned(),
     }
-}
-
-/// Fails if the cluster's feature level, which says what kinds of log entries it may use, is too
-/// new for this version. The member would otherwise fail on the first entry that it does not
-/// support.
-pub(crate) fn check_level(cluster_level: u32) -> Result<(), OpenError> {
-    let supported = Command::supported_level();
-    if cluster_level <= supported {
-        return Ok(());
-    }
-    Err(OpenError::UnsupportedLevel { cluster_level, supported })
 }

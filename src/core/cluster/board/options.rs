@@ -4,20 +4,20 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use solder_base::tls::ClientPolicy;
-use solder_base::types::{AutopilotChange, Bugs, Bytes, CallTimeouts, ClusterId, NodeId, limits};
-use solder_mvcc::{lease, store};
+use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
+use solder_engine::options::{self as engine, ReplicationOptions};
+pub use solder_engine::options::{
+    AutoCompaction, LimitOptions, QuotaRecovery, REQUEST_TIMEOUT, StorageOptions, TimingOptions,
+};
+use solder_engine::remedy::Setup;
 use solder_peer::PeerUrl;
 use solder_wal as wal;
 
 use super::device_keys::DeviceKeys;
 use super::hardware::Hardware;
-use crate::remedy::Setup;
-
-/// As in etcd; two election timeouts are added.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+use super::identity::Identity;
 
 /// etcd's defaults.
 pub(crate) const DEFAULT_NAME: &str = "default";
@@ -135,137 +135,6 @@ impl Default for MembershipOptions {
     }
 }
 
-/// The timeouts of Raft and of requests.
-#[derive(Clone, Copy, Debug)]
-pub struct TimingOptions {
-    /// The heartbeat interval, which is also the length of a tick.
-    pub heartbeat: Duration,
-    pub election: Duration,
-    /// The heartbeat interval and election timeout of the board's *profile*, the defaults for its
-    /// hardware. `None` if the operator has set either.
-    pub profile_timeouts_ms: Option<(u32, u32)>,
-    /// How long a request waits for its response. As in etcd, it is five seconds plus two election
-    /// timeouts.
-    pub request_timeout: Duration,
-    /// Slower requests are logged.
-    pub slow_request: Duration,
-}
-
-impl TimingOptions {
-    pub fn calls(&self) -> CallTimeouts {
-        CallTimeouts::new(self.election)
-    }
-
-    /// Replaces the heartbeat interval, the election timeout, and the request timeout that follows
-    /// from it.
-    pub(crate) fn with_timeouts(self, heartbeat: Duration, election: Duration) -> TimingOptions {
-        let request_timeout = REQUEST_TIMEOUT + 2 * election;
-        TimingOptions { heartbeat, election, request_timeout, ..self }
-    }
-
-    /// Heartbeat interval and election timeout.
-    pub(crate) fn timeouts_ms(&self) -> (u32, u32) {
-        let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1);
-        (ms(self.heartbeat), ms(self.election))
-    }
-
-    /// Converts a duration to ticks, rounding up to at least one.
-    pub(crate) fn ticks(&self, time: Duration) -> u32 {
-        let ticks = time.as_nanos().div_ceil(self.heartbeat.as_nanos().max(1));
-        u32::try_from(ticks).unwrap_or(u32::MAX).max(1)
-    }
-}
-
-impl Default for TimingOptions {
-    fn default() -> Self {
-        let election = Duration::from_millis(1000);
-        Self {
-            heartbeat: Duration::from_millis(100),
-            election,
-            profile_timeouts_ms: None,
-            request_timeout: REQUEST_TIMEOUT + 2 * election,
-            slow_request: Duration::from_millis(100),
-        }
-    }
-}
-
-/// The settings of the WAL and the database.
-#[derive(Clone, Debug)]
-pub struct StorageOptions {
-    /// The limit on used database pages plus *pending* changes, which are applied but still in
-    /// memory. Above it, puts are rejected and the NOSPACE alarm is raised.
-    pub quota_bytes: u64,
-    pub auto_compaction: Option<AutoCompaction>,
-    pub quota_recovery: QuotaRecovery,
-    /// The longest time before pending changes are flushed to the database, so that the WAL can
-    /// reuse its files.
-    pub flush_interval: Duration,
-    pub wal_segment_bytes: u32,
-    pub store: store::Options,
-    pub lmdb: store::LmdbOptions,
-}
-
-impl Default for StorageOptions {
-    fn default() -> Self {
-        Self {
-            quota_bytes: 2 << 30,
-            auto_compaction: None,
-            quota_recovery: QuotaRecovery::Manual,
-            flush_interval: Duration::from_secs(300),
-            wal_segment_bytes: wal::Options::SEGMENT_BYTES,
-            store: store::Options::default(),
-            lmdb: store::LmdbOptions::default(),
-        }
-    }
-}
-
-/// What this member does about a NOSPACE alarm that a quota has caused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QuotaRecovery {
-    /// Nothing, as in etcd.
-    Manual,
-    /// Clears the alarm once the data fits.
-    Disarm,
-    /// Also discards the history before its retention has passed.
-    CompactAndDisarm,
-}
-
-/// The limits that bound the member's memory use.
-#[derive(Clone, Debug)]
-pub struct LimitOptions {
-    /// The maximum number of proposals and linearizable reads in progress, about 500 bytes each.
-    /// Further requests fail with "too many requests".
-    pub requests_max: usize,
-    /// The maximum number of concurrent store queries. Each holds a slice of at most 64 KiB until
-    /// it is consumed. Further queries wait, and fail with "too many requests" if the wait times
-    /// out.
-    pub queries_max: usize,
-    /// The limit on uncommitted proposals. Above it, requests fail with "too many requests".
-    pub uncommitted_bytes_max: u64,
-    /// The limit on committed entries that are in memory and not yet applied.
-    pub unapplied_bytes_max: u64,
-    /// The limit on entries that are kept for peers that are slightly behind.
-    pub tail_bytes_max: u64,
-    /// The operator has raised `max-request-bytes` or `max-txn-ops` above its default.
-    pub allows_large_commands: bool,
-    /// Its `ttl_min_s` is ignored, because the election timeout determines the shortest TTL.
-    pub lease: lease::Options,
-}
-
-impl Default for LimitOptions {
-    fn default() -> Self {
-        Self {
-            requests_max: 4096,
-            queries_max: 1024,
-            uncommitted_bytes_max: 8 << 20,
-            unapplied_bytes_max: 8 << 20,
-            tail_bytes_max: 1 << 20,
-            allows_large_commands: false,
-            lease: lease::Options::default(),
-        }
-    }
-}
-
 /// The settings for serving clients over HTTPS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpsOptions {
@@ -319,15 +188,6 @@ pub struct Formation {
     pub hardware_id: Bytes,
 }
 
-/// How much history automatic compaction keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// Keep this much history.
-    Periodic(Duration),
-    /// Keep this many revisions.
-    Revisions(i64),
-}
-
 impl Options {
     pub(crate) fn setup(&self) -> Setup<'_> {
         Setup::of(self.recovery.is_service, &self.data_dir)
@@ -344,6 +204,35 @@ impl Options {
             https: HttpsOptions { port: 2379, ..HttpsOptions::default() },
             hardware: Hardware::detect(),
             ..Options::default()
+        }
+    }
+
+    pub(crate) fn for_engine(&self, identity: &Identity) -> engine::Options {
+        let founding_size = match &self.start {
+            Bootstrap::Discovery(formation) => Some(formation.size),
+            _ => None,
+        };
+
+        engine::Options {
+            ids: identity.ids(),
+            peer_urls: self.peer_urls.clone(),
+            client_urls: self.client_urls.clone(),
+            founding: engine::FoundingOptions {
+                autopilot: self.membership.autopilot,
+                size: founding_size,
+                founded_s: identity.founded_s,
+            },
+            advice: engine::AdviceOptions {
+                data_dir: self.data_dir.clone(),
+                is_service: self.recovery.is_service,
+                uses_board_keys: self.membership.uses_board_keys,
+            },
+            auto_repair: self.recovery.auto_repair,
+            timing: self.timing,
+            storage: self.storage.clone(),
+            limits: self.limits.clone(),
+            replication: ReplicationOptions::default(),
+            bugs: self.bugs,
         }
     }
 

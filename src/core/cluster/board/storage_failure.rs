@@ -1,108 +1,49 @@
-//! `StorageFailure`: why a member runs without its WAL and its database.
-//!
-//! A member with a damaged store keeps voting, and can be repaired while it runs. A *failure* lasts
-//! until the process ends: the member writes to neither, and has no contact with its peers. In both
-//! cases, the board's devices and its status keep working.
+//! Decides which errors at startup are a [`StorageFailure`], after which the board runs its devices
+//! without its WAL and its database. The functions return `None` if the storage is not at fault.
 
-use std::fmt::Display;
-
+pub use solder_engine::storage::failure::{FailureKind, StorageFailure};
 use solder_mvcc::store::StoreError;
 use solder_peer::IdentityError;
 use solder_wal::WalError;
 
 use super::open_error::OpenError;
 
-const CHECK_DISK: &str = "make sure that the disk is writable and has free space, and that the \
-    service's user owns the files. Then restart Solder (`sudo systemctl restart solder` for the \
-    service). If `dmesg` shows I/O errors, replace the SD card";
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StorageFailure {
-    pub kind: FailureKind,
-    pub problem: String,
-    /// Empty if `problem` includes the fix.
-    pub fix: String,
+pub fn of_open_error(error: &OpenError) -> Option<StorageFailure> {
+    match error {
+        OpenError::Io { path, problem, error } => {
+            Some(StorageFailure::disk(format!("{} {problem}: {error}", path.display())))
+        }
+        OpenError::CannotRaiseFormat { path, error } => Some(StorageFailure::disk(format!(
+            "cannot upgrade the data in {}: {error}",
+            path.display()
+        ))),
+        OpenError::LostWal { damage, fix } => Some(StorageFailure {
+            kind: FailureKind::LostWal,
+            problem: damage.to_string(),
+            fix: fix.clone(),
+        }),
+        OpenError::LogGap(_)
+        | OpenError::DamagedIdentity { .. }
+        | OpenError::IdentityRepairOff { .. }
+        | OpenError::Wal(WalError::Damaged(_))
+        | OpenError::Store(StoreError::Corrupt { .. } | StoreError::Foreign { .. }) => {
+            Some(StorageFailure::unusable_file(error))
+        }
+        OpenError::Store(error) => StorageFailure::from_store_error(error),
+        OpenError::Wal(error) => StorageFailure::from_wal_error(error),
+        OpenError::Keys(error) => of_key_error(error),
+        _ => None,
+    }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailureKind {
-    /// An operation has failed. A restart helps once the disk works again.
-    Disk,
-    /// The WAL has lost data, and no repair will bring it back.
-    LostWal,
-    /// Another file is unusable until an operator replaces it.
-    UnusableFile,
-}
-
-/// The conversions return `None` if the storage is not at fault.
-impl StorageFailure {
-    pub fn from_open_error(error: &OpenError) -> Option<StorageFailure> {
-        match error {
-            OpenError::Io { path, problem, error } => {
-                Some(Self::disk(format!("{} {problem}: {error}", path.display())))
-            }
-            OpenError::CannotRaiseFormat { path, error } => {
-                Some(Self::disk(format!("cannot upgrade the data in {}: {error}", path.display())))
-            }
-            OpenError::LostWal { damage, fix } => Some(StorageFailure {
-                kind: FailureKind::LostWal,
-                problem: damage.to_string(),
-                fix: fix.clone(),
-            }),
-            OpenError::LogGap(_)
-            | OpenError::DamagedIdentity { .. }
-            | OpenError::IdentityRepairOff { .. }
-            | OpenError::Wal(WalError::Damaged(_))
-            | OpenError::Store(StoreError::Corrupt { .. } | StoreError::Foreign { .. }) => {
-                Some(Self::unusable_file(error))
-            }
-            OpenError::Store(error) => Self::from_store_error(error),
-            OpenError::Wal(error) => Self::from_wal_error(error),
-            OpenError::Keys(error) => Self::from_key_error(error),
-            _ => None,
-        }
-    }
-
-    pub fn from_key_error(error: &IdentityError) -> Option<StorageFailure> {
-        match error {
-            IdentityError::Create { .. }
-            | IdentityError::Read { .. }
-            | IdentityError::Write { .. }
-            | IdentityError::Rename { .. }
-            | IdentityError::Remove { .. } => Some(Self::disk(error.to_string())),
-            IdentityError::LostKey { .. } => Some(Self::unusable_file(error)),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn from_store_error(error: &StoreError) -> Option<StorageFailure> {
-        match error {
-            StoreError::Io { what, error } => Some(Self::disk(format!("{what}: {error}"))),
-            StoreError::Full { what } => Some(Self::disk(what.clone())),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn from_wal_error(error: &WalError) -> Option<StorageFailure> {
-        let problem = match error {
-            WalError::Io { operation, file, reason } => {
-                format!("{operation} {file} failed: {reason}")
-            }
-            WalError::Full { directory, reason, .. } => {
-                format!("no space for the WAL in {directory}: {reason}")
-            }
-            WalError::Damaged(damage) => damage.to_string(),
-            WalError::Version { .. } | WalError::Foreign { .. } => return None,
-        };
-        Some(Self::disk(problem))
-    }
-
-    fn disk(problem: String) -> StorageFailure {
-        StorageFailure { kind: FailureKind::Disk, problem, fix: CHECK_DISK.to_owned() }
-    }
-
-    fn unusable_file(error: &dyn Display) -> StorageFailure {
-        let problem = error.to_string();
-        StorageFailure { kind: FailureKind::UnusableFile, problem, fix: String::new() }
+pub fn of_key_error(error: &IdentityError) -> Option<StorageFailure> {
+    match error {
+        IdentityError::Create { .. }
+        | IdentityError::Read { .. }
+        | IdentityError::Write { .. }
+        | IdentityError::Rename { .. }
+        | IdentityError::Remove { .. } => Some(StorageFailure::disk(error.to_string())),
+        IdentityError::LostKey { .. } => Some(StorageFailure::unusable_file(error)),
+        _ => None,
     }
 }

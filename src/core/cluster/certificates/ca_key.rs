@@ -16,6 +16,8 @@ use futures_lite::future;
 use solder_base::logging::RateLimit;
 use solder_base::signal::within;
 use solder_base::types::NodeId;
+use solder_engine::Control;
+use solder_engine::Engine;
 use solder_peer::{KeyFile, TlsIdentity};
 use solder_replica::{PeerRequest, PeerResponse};
 
@@ -58,11 +60,11 @@ impl Certificates {
     pub(super) async fn distribute_to_learners(&self) {
         loop {
             let engine = &self.engine;
-            let next = || engine.policies().autopilot.awaiting_key(&engine.view()).first().copied();
+            let next = || engine.read(Engine::next_key_recipient);
             let id = engine.find_on_ticks(next).await;
             let reply = self.engine.peer_calls().call(id, PeerRequest::CaKey).await;
             let has_key = matches!(reply, Some(PeerResponse::CaKey(true)));
-            self.engine.policies_mut().autopilot.record_key_result(id, has_key);
+            self.engine.control(Control::SentCaKey { to: id, has_key });
 
             let delay = if has_key { SUCCESS_DELAY } else { RETRY_DELAY };
             Timer::after(delay).await;
@@ -75,7 +77,7 @@ impl Certificates {
     /// Never completes if this member is a voter already, so that the caller waits for its full
     /// `CHECK_INTERVAL`.
     async fn wait_until_voter(&self) {
-        let is_voter = || self.engine.view().is_voter(self.engine.id());
+        let is_voter = || self.engine.status().is_voter(self.engine.id());
         if is_voter() {
             future::pending::<()>().await;
         }
@@ -90,7 +92,7 @@ impl Certificates {
 
     /// Returns whether this member is a voter that has not received the key yet.
     pub(super) fn is_voter_without_ca_key(&self) -> bool {
-        self.can_receive_ca_key() && self.engine.view().is_voter(self.engine.id())
+        self.can_receive_ca_key() && self.engine.status().is_voter(self.engine.id())
     }
 
     /// Tries to fetch the key, and logs a failure as often as `warnings` allows.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use solder_peer::KeyFile;
 
 use crate::board::data_dir::{MEMBER, tls_dir};
-use crate::remedy::{self, Card, Responders};
+use solder_engine::remedy::{self, Card, Responders};
 
 /// A file that identifies this member or its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -104,7 +104,7 @@ impl Certificates {
             return None;
         }
 
-        let is_leader = self.engine.view().is_leader();
+        let is_leader = self.engine.status().is_leader;
         if !self.removed_as_stolen().is_empty() {
             return is_leader.then_some(CaRotationStep::Create);
         }

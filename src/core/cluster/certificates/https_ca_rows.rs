@@ -16,7 +16,7 @@ use solder_base::types::reserved::{ACCESS_PREFIX, CA_ROW, GUEST_SECRET_PREFIX, S
 use solder_base::types::{Bytes, ClusterId, LeaseId, NodeId, TxnOp, hex};
 
 use crate::engine::internal_keys::{decode_hex, put};
-use crate::threads::token_feed::TokenRow;
+use solder_engine::storage::token_feed::TokenRow;
 
 /// The row `~ca`.
 #[derive(Default, Serialize, Deserialize)]

@@ -189,7 +189,7 @@ impl Certificates {
         addresses.sort_by_key(|address| !preferred.contains(address));
 
         let names =
-            https_names::by_usefulness(&host_name(), &self.engine.view().name(), &addresses);
+            https_names::by_usefulness(&host_name(), &self.engine.status().name(), &addresses);
 
         // Without the CA key, the request has to travel to a voter, in a message of limited size.
         if self.has_ca_key() { names } else { https_names::fit_into_frame(names) }

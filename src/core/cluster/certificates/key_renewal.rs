@@ -27,7 +27,7 @@ use solder_peer::{StagedKey, TlsIdentity};
 
 use super::{CertificateError, Certificates};
 use crate::engine::internal_keys::{delete_key, put};
-use crate::threads::token_feed::TokenRow;
+use solder_engine::storage::token_feed::TokenRow;
 
 /// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -200,7 +200,7 @@ impl Certificates {
         // The cluster's feature level must allow this command. Only its kind matters for the check,
         // so the key is empty.
         let command = self.identify_command(Bytes::new());
-        if !self.engine.view().is_supported_by_all(&command) {
+        if !self.engine.status().is_supported_by_all(&command) {
             return Err(Error::NotCapable.into());
         }
         Ok(())
@@ -234,7 +234,7 @@ impl Certificates {
         let Some(_key_guard) = self.key_lock.try_lock_arc() else { return };
 
         self.install_renewed_key();
-        if self.engine.view().has_leader()
+        if self.engine.status().has_leader()
             && let Err(error) = self.publish_key().await
         {
             log::debug!("cannot register this board's key with the cluster yet: {error}");

@@ -24,6 +24,7 @@ use futures_lite::FutureExt as _;
 use smol::lock::MutexGuardArc;
 use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, hex};
+use solder_engine::Control;
 use solder_peer::{ExchangeError, IdentityError, KeyFile, PeerTlsError, TlsIdentity};
 
 use self::damage::DamageRecord;
@@ -32,8 +33,9 @@ use self::https_ca_rows::HttpsCa;
 pub use self::key_renewal::RenewalError;
 use crate::auth::TokenSecret;
 use crate::board::record::FileError;
-use crate::engine::{Engine, EngineEvent, NoPeers, Waiters};
+use crate::engine::{EngineHandle, NoPeers, Waiters};
 use crate::health::Health;
+use solder_engine::EngineEvent;
 
 /// Why a key or a certificate is not available.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +81,7 @@ pub enum CertificateError {
 
 /// This member's keys and certificates, and the cluster's CA.
 pub struct Certificates {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     health: Rc<Health>,
     /// This board's keys and certificates, with which boards authenticate each other. They are
     /// created when the first board is invited.
@@ -108,7 +110,7 @@ pub struct Certificates {
 
 impl Certificates {
     pub(crate) fn new(
-        engine: Rc<Engine>,
+        engine: Rc<EngineHandle>,
         health: Rc<Health>,
         board_tls: Option<TlsIdentity>,
     ) -> Certificates {
@@ -257,7 +259,7 @@ impl Certificates {
         }
 
         // The leader delays a learner's automatic promotion for the CA key only if it can send it.
-        self.engine.policies_mut().autopilot.set_can_send_key(tls.has_ca_key());
+        self.engine.control(Control::CanSendCaKey(tls.has_ca_key()));
         self.board_tls.replace(Some(tls));
         self.https_waiters.wake_all();
     }

@@ -121,7 +121,7 @@ impl Certificates {
         let me = self.engine.id();
         let may_certify =
             self.listed_key(me).is_none_or(|listed| listed.is_empty() || listed == key);
-        let is_learner = self.engine.view().has_leader() && self.engine.view().is_learner(me);
+        let is_learner = self.engine.status().has_leader() && self.engine.status().is_learner(me);
 
         let repair = move |tls: &mut TlsIdentity| {
             if may_certify {

@@ -6,6 +6,7 @@
 //! an RTC vouches for, may decide that something has expired.
 
 mod confirmation;
+pub(crate) mod role_times;
 
 use std::fs;
 use std::path::PathBuf;

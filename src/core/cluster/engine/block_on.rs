@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use super::Engine;
+use super::EngineHandle;
 use crate::threads::mailbox::Mailbox;
 
 /// The main thread is busy if it was polled more than `BUSY_POLLS` times in the last `LOAD_WINDOW`.
@@ -54,7 +54,7 @@ enum ModeExit<T> {
     LoadChanged,
 }
 
-impl Engine {
+impl EngineHandle {
     /// Runs `future` on this thread. Each poll of `future` must poll this member's engine.
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);

@@ -2,23 +2,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use solder_base::signal::within;
+use solder_engine::storage::store_worker::StoreJob;
+use solder_engine::{Engine, Request};
 use solder_peer::Peers;
+use solder_raft::Node;
 
 use super::opened::OpenedMember;
-use super::replica_options::TRANSFER_CHUNK_BYTES;
-use super::state::begin_first_election;
-use super::{Budgets, Connections, Engine, EngineRequest, EngineState, Wakeups, Workers};
+use super::{Budgets, Connections, EngineHandle, ProcessFacts, Wakeups, Workers};
+use crate::board::record::CONFLICTS;
 use crate::board::{boot_marker, store_crashes};
 use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
-use crate::threads::oneshot::Slot;
-use crate::threads::reports::ReportInbox;
-use crate::threads::store_thread::{self, RepairStage, StoreJob};
-use crate::threads::token_feed::TokenRow;
 
 /// The timeout for the final flush at shutdown. By default, systemd kills the process after 90 s.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,62 +29,42 @@ pub(super) enum Lifecycle {
     Stopped,
 }
 
-impl Engine {
+impl EngineHandle {
     /// Starts the threads. The member makes progress once `run` is polled.
-    pub(crate) fn start(opened: OpenedMember, peers: Option<Peers>) -> Rc<Engine> {
-        let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
-        let has_lost_power = replica.node().has_lost_power();
-        let mut effects = replica.start();
-        // The only member campaigns immediately. In a larger cluster this does nothing.
-        effects.extend(begin_first_election(&mut replica, &options.timing));
+    pub(crate) fn start(opened: OpenedMember, peers: Option<Peers>) -> Rc<EngineHandle> {
+        let OpenedMember { options, identity, mut loaded, host, backend, wal, dir, .. } = opened;
+        loaded.conflicts = CONFLICTS.file(dir.path()).load_if_intact().unwrap_or_default();
+        loaded.crashed_rechecks = store_crashes::crashed_rechecks(dir.path());
 
-        let OpenedMember { member_table, leases, tokens, access, repairs, .. } = opened;
-        let options = Rc::new(options);
-        let mut state =
-            EngineState::new(replica, &store, member_table, leases, identity, options.clone());
-        if let Some(failure) = opened.failure {
-            state.halt(failure);
-        } else if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
-            state.on_damaged_at_start(store_crashes::crashed_rechecks(&options.data_dir));
-        }
-        load_stored_state(&mut state, tokens);
+        let inbox = loaded.inbox.clone();
+        let repairs = loaded.repairs.clone();
+        let hot_keys = loaded.store.hot_keys().clone();
+        let has_lost_power = loaded.replica.node().has_lost_power();
+        let (engine, store) =
+            Engine::start(options.for_engine(&identity), loaded, Rng::new(), Instant::now());
 
-        let store_options = store_thread::Options {
-            origin: state.view.id(),
-            starts_halted: state.view.has_storage_failed(),
-            replay_until: state.view.storage.progress.replay_until,
-            chunk_bytes: TRANSFER_CHUNK_BYTES,
-            flush_interval: options.storage.flush_interval,
-            pending_bytes_max: options.storage.store.pending_bytes_max,
-            data_dir: options.data_dir.clone(),
-            auto_repair: options.recovery.auto_repair,
-            repairs: repairs.clone(),
-        };
-        let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
-        let hot_keys = store.hot_keys().clone();
-        let access_file = access.file.clone();
-        let threads = Threads::start(store_options, store, access, backend, wal, &inbox, &liveness);
+        let threads = Threads::start(wal, store, backend, host.clone(), &inbox, &liveness);
 
-        for effect in effects {
-            state.execute(effect);
-        }
-
-        Rc::new(Engine {
+        Rc::new(EngineHandle {
             budgets: Budgets::new(&options),
             options,
-            id: state.view.id(),
-            start_number: state.view.identity.starts.last().number,
-            has_power_cut_marker: Cell::new(has_lost_power),
-            state: RefCell::new(state),
+            id: identity.member,
+            start: ProcessFacts {
+                number: identity.starts.last().number,
+                founded_s: identity.founded_s,
+                has_power_cut_marker: Cell::new(has_lost_power),
+            },
+            identity: RefCell::new(identity),
+            engine: RefCell::new(engine),
             queue: RefCell::default(),
             polled_trace: RefCell::default(),
             wakeups: Wakeups::new(),
             stage: Cell::new(Lifecycle::Running),
-            workers: Workers { threads, inbox, hot_keys, repairs, access_file, liveness },
+            workers: Workers { threads, inbox, hot_keys, repairs, host, liveness },
             connections: Connections::new(peers),
             rpcs: RefCell::default(),
-            next_comparison: Slot::new(),
+            calls: smol::channel::unbounded(),
             dir,
         })
     }
@@ -105,7 +83,7 @@ impl Engine {
 
         self.resign_leadership().await;
         self.stage.set(Lifecycle::Stopping);
-        self.wait_with_timeout(self.timing().request_timeout, || self.state().is_idle()).await;
+        self.wait_with_timeout(self.timing().request_timeout, || self.read(Engine::is_idle)).await;
         self.final_flush().await;
         store_crashes::forget(&self.options.data_dir);
         boot_marker::on_clean_stop(&self.dir.db());
@@ -117,26 +95,26 @@ impl Engine {
         self.stage.set(Lifecycle::Stopped);
         self.wakeups.on_input.wake_all();
         // Any request wakes the event loop, which then sees `Stopped` and completes.
-        self.submit(EngineRequest::Store(StoreJob::Ping));
+        self.submit(Request::Store(StoreJob::Ping));
     }
 
     async fn final_flush(&self) {
         // The flush may time out, so first let the WAL record the latest commit index.
-        let mut wal_jobs = self.with_state(EngineState::final_wal_jobs);
+        let mut wal_jobs = self.with_engine(Engine::shut_down);
         self.workers.threads.wal.send_all(&mut wal_jobs);
 
         // The flush may never fit, and a restart is one of the fixes.
-        if self.view().is_map_full() {
+        if self.status().is_map_full() {
             return;
         }
 
         // Wait only for entries applied so far, so that later writes by other members cannot delay
         // shutdown.
-        let applied = self.view().applied_index();
+        let applied = self.status().storage.applied;
         self.flush();
 
         let is_flushed =
-            || self.view().storage.progress.flushed >= applied || self.view().is_repairing();
+            || self.status().storage.flushed >= applied || self.status().is_repairing();
         let has_finished = self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await;
         if !has_finished {
             log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
@@ -146,14 +124,14 @@ impl Engine {
     /// Transfers leadership before shutdown, so that the other members need not wait for an
     /// election timeout.
     async fn resign_leadership(&self) {
-        if !self.view().is_leader() || self.membership().voters.len() <= 1 {
+        if !self.status().is_leader || self.membership().voters.len() <= 1 {
             return;
         }
 
         let handed_over = async {
             // Raft abandons a transfer if the successor goes offline. Then choose another.
             while self.begin_leader_transfer(None).await.is_ok() {
-                self.wait_until(|| self.raft().accepts_proposals()).await;
+                self.wait_until(|| self.read_raft(Node::accepts_proposals)).await;
             }
         };
 
@@ -162,12 +140,4 @@ impl Engine {
             log::warn!("no other member took over leadership in time");
         }
     }
-}
-
-/// Puts the stored access tokens, member table and alarms into effect, as if they had just been
-/// applied.
-fn load_stored_state(state: &mut EngineState, tokens: Vec<TokenRow>) {
-    state.update_access_rows(tokens);
-    state.member_table_changed().expect("the feature level was checked when the store was opened");
-    state.policies.alarms.on_start(&state.view);
 }

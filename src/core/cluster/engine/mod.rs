@@ -1,112 +1,66 @@
-//! The engine runs a member on the main thread. It connects the *replica*, the member's Raft state
-//! machine, to the WAL, the store, the peers and the clock.
+//! Runs the engine (`solder_engine`) on the main thread, and connects it to the storage threads,
+//! the peers and the clock.
 //!
 //! ```text
-//!   other tasks --requests--> +-------+ --events, &View--> +----------+
-//!   threads -----reports----> | spine |                    | policies |
-//!   peers -------messages---> +-------+ <---decisions----- +----------+
-//!                                 |
-//!                                 +--> jobs for the threads, messages, responses, EngineEvents
+//!   other tasks --requests--> +--------------+ --jobs------> threads
+//!   threads -----reports----> | Engine::turn | --messages--> peers
+//!   peers -------messages---> +--------------+ --events----> the modules above
 //! ```
 //!
-//! The *spine* is what every request needs: the turn, proposals, reads, storage and peer events.
-//! Only the spine steps the replica and queues output. A *policy* is any other concern, such as
-//! quotas or autopilot. It keeps private state, reads the `View`, and returns what should happen.
-//! The spine can therefore be read without the policies, and each policy without the spine.
-//!
-//! Read the spine in this order:
-//!
-//! 1. `messages`: what goes in and what comes out.
-//! 2. `event_loop`: one turn, from the input to the dispatch of the output.
-//! 3. `view`: the facts about this member.
-//! 4. `requests::proposals`, `requests::queries` and `requests::range`: a client's task starts a
-//!    write or a read, and waits.
-//! 5. `state`: the turn itself, and then its side of `requests`, `storage` and `peers`.
-//! 6. `lifecycle` and `state::failure`: starting, stopping and halting.
-//! 7. `state::policies`: where the policies' decisions are performed. `policy` lists them.
-//!
-//! The modules above the engine hold an `Engine`. They read through `view` and `policies`, make
-//! `requests`, change local state with `controls`, and wait with `waiting`.
+//! `event_loop` has the turn, and `lifecycle` starts and stops it. The modules above hold an
+//! [`EngineHandle`]. They read its `status`, make `requests`, and wait with `waiting`.
 //!
 //! In the other direction, the engine reports `EngineEvent`s without knowing who receives them.
-//! `member::start` passes them on at the end of the loop's turn, before any other task runs. An
-//! access token is therefore rejected as soon as this member has applied its revocation.
+//! `member::start` passes them on at the end of the turn, before any other task runs. An access
+//! token is therefore rejected as soon as this member has applied its revocation.
 //!
-//! Invariants:
-//!
-//! - A write is acknowledged only after the WALs of a quorum have synced it. After a failed sync,
-//!   this member acknowledges nothing.
-//! - The main thread does not wait for the WAL or the database. It does sync `member.toml` on rare
-//!   occasions (`update_identity`, `reset_starts`).
-//! - `Options` bounds memory use, regardless of what clients do.
+//! The main thread does not wait for the WAL or the database. It does sync `member.toml` on rare
+//! occasions (`update_identity`, `reset_starts`).
 
 mod block_on;
-mod clock;
 mod connections;
-mod controls;
 mod event_loop;
-pub(crate) mod leases;
 mod lifecycle;
-pub(crate) mod member_table;
-mod messages;
-mod metrics;
-mod names;
 pub(crate) mod opened;
-pub(crate) mod policy;
-pub(crate) mod replica_options;
 pub(crate) mod requests;
-pub(crate) mod role_times;
-mod state;
-mod view;
 mod waiting;
-mod watches;
 
-use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use smol::channel::{Receiver, Sender};
 use solder_base::budget::Budget;
 use solder_base::types::{ClusterRow, Error, MemberRow, Membership, NodeId, Revision};
+use solder_engine::storage::oneshot::Slot;
+use solder_engine::storage::repair_log::RepairLog;
+use solder_engine::storage::reports::ReportInbox;
+use solder_engine::{
+    Call, CallResult, Control, Engine, MemberTable, Request, SharedRecorder, Status,
+};
 use solder_mvcc::store::HotKeys;
 use solder_raft::Node;
 
 use self::connections::Connections;
 pub(crate) use self::connections::NoPeers;
 use self::lifecycle::Lifecycle;
-use self::member_table::MemberTable;
-pub use self::messages::{Applied, FatalError};
-pub(crate) use self::messages::{Departure, EngineEvent};
-use self::messages::{EngineRequest, Proposer};
-pub use self::metrics::{DiskLatency, MemberMetrics};
-#[cfg(test)]
-pub(crate) use self::names::describe_unreachable;
-use self::policy::Policies;
-pub(crate) use self::policy::autopilot::{LEVEL as AUTOPILOT_LEVEL, REPLACE_AFTER_S};
-pub(crate) use self::policy::conflicts::DataStatement;
-pub(crate) use self::policy::quotas::StoreLimits;
-use self::policy::traces::SharedRecorder;
 use self::requests::bulk_writes::BulkWrites;
 pub(crate) use self::requests::internal_keys;
 use self::requests::peer_calls::{BATCHED_MAX, PeerRpcs};
 pub use self::requests::range::RangeReader;
 pub use self::requests::trace::Trace;
 pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
-use self::state::EngineState;
-pub use self::state::PING_INTERVAL;
-pub(crate) use self::view::View;
 pub use self::waiting::Waiters;
 use self::waiting::Wakeups;
-pub use self::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
 use crate::board::data_dir::DataDir;
+use crate::board::host::BoardHost;
 use crate::board::identity::Identity;
+use crate::board::open_error::OpenError;
 use crate::board::options::{Options, TimingOptions};
 use crate::board::record::RememberedFile;
-use crate::board::repair_log::RepairLog;
 use crate::threads::Threads;
 use crate::threads::liveness::{Liveness, ProgressClocks};
-use crate::threads::oneshot::Slot;
-use crate::threads::reports::ReportInbox;
 
 /// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them
 /// any faster.
@@ -121,19 +75,17 @@ const EVENTS_BYTES_MAX: usize = 8 << 20;
 #[cfg(feature = "grpc")]
 const MEASUREMENTS_MAX: usize = 2;
 
-/// The state that the event loop shares with the other tasks on the main thread.
-pub(crate) struct Engine {
-    options: Rc<Options>,
-    /// Unlike `identity`, this can be read while the state is borrowed.
+/// The engine, as the event loop shares it with the other tasks on the main thread.
+pub(crate) struct EngineHandle {
+    options: Options,
     id: NodeId,
-    /// The number of this process start. `member.toml` renumbers it after a rollback.
-    pub(crate) start_number: u64,
-    /// The data directory still records a power cut (see `boot_marker`).
-    has_power_cut_marker: Cell<bool>,
-    /// The Raft state machine, and the requests, leases and watches that depend on it.
-    state: RefCell<EngineState>,
+    /// The current contents of `member.toml`.
+    identity: RefCell<Identity>,
+    start: ProcessFacts,
+    /// Borrowed only within the methods of this module, and never across an `await`.
+    engine: RefCell<Engine>,
     /// The requests for the next turn, which is one iteration of the event loop.
-    queue: RefCell<Vec<EngineRequest>>,
+    queue: RefCell<Vec<Request>>,
     /// Set while the handler of a *traced* call, whose stages are being timed, is polled. `submit`
     /// attaches it to that handler's requests.
     polled_trace: RefCell<Option<SharedRecorder>>,
@@ -143,10 +95,20 @@ pub(crate) struct Engine {
     workers: Workers,
     pub(crate) connections: Connections,
     rpcs: RefCell<PeerRpcs>,
-    /// The compaction at which to compare checksums next. A newer request replaces an older one.
-    next_comparison: Rc<Slot<Revision>>,
+    /// The calls that `next_call` has yet to return. The engine bounds their number.
+    calls: (Sender<Call>, Receiver<Call>),
     /// Keeps the directory locked as long as any part of the member exists.
     pub(crate) dir: DataDir,
+}
+
+/// What `member.toml` and the data directory said when this process started.
+struct ProcessFacts {
+    /// `member.toml` renumbers the starts after a rollback.
+    number: u64,
+    /// The time of the founding, before any correction of the clock.
+    founded_s: u64,
+    /// The data directory still records a power cut (see `boot_marker`).
+    has_power_cut_marker: Cell<bool>,
 }
 
 /// The storage threads, and what they report to the engine.
@@ -156,7 +118,7 @@ struct Workers {
     /// The keys that the store thread keeps in memory for this thread to read.
     hot_keys: HotKeys,
     repairs: Arc<RepairLog>,
-    access_file: Arc<RememberedFile>,
+    host: Arc<BoardHost>,
     liveness: ProgressClocks,
 }
 
@@ -190,27 +152,21 @@ impl Budgets {
     }
 }
 
-/// Access to the member's state.
-///
-/// A returned `Ref` borrows the whole state. Drop it before an `await`, and before a call that
-/// changes the state.
-impl Engine {
-    pub(crate) fn view(&self) -> Ref<'_, View> {
-        Ref::map(self.state(), |state| &state.view)
+/// Reading the engine's state, as of the last turn.
+impl EngineHandle {
+    #[inline]
+    pub(crate) fn status(&self) -> Status {
+        self.engine.borrow().status()
     }
 
-    pub(crate) fn policies(&self) -> Ref<'_, Policies> {
-        Ref::map(self.state(), |state| &state.policies)
+    /// Copies something that `status` lacks.
+    pub(crate) fn read<T>(&self, copy: impl FnOnce(&Engine) -> T) -> T {
+        copy(&self.engine.borrow())
     }
 
-    /// For reporting an event to a policy between two turns.
-    pub(crate) fn policies_mut(&self) -> RefMut<'_, Policies> {
-        RefMut::map(self.state.borrow_mut(), |state| &mut state.policies)
-    }
-
-    /// Like `policies_mut`, for a policy that needs the view.
-    pub(crate) fn with_policies<T>(&self, action: impl FnOnce(&mut Policies, &View) -> T) -> T {
-        self.with_state(|state| action(&mut state.policies, &state.view))
+    /// Copies a part of Raft's state.
+    pub(crate) fn read_raft<T>(&self, copy: impl FnOnce(&Node) -> T) -> T {
+        copy(self.engine.borrow().raft())
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -219,7 +175,17 @@ impl Engine {
 
     /// The current contents of `member.toml`.
     pub(crate) fn identity(&self) -> Ref<'_, Identity> {
-        Ref::map(self.view(), |view| &view.identity)
+        self.identity.borrow()
+    }
+
+    /// The number of this process start.
+    pub(crate) fn start_number(&self) -> u64 {
+        self.start.number
+    }
+
+    /// `Identity::founded_s` at startup.
+    pub(crate) fn founding_stamp_s(&self) -> u64 {
+        self.start.founded_s
     }
 
     /// The options at startup. `timing` has the current timeouts.
@@ -228,21 +194,17 @@ impl Engine {
     }
 
     pub(crate) fn timing(&self) -> TimingOptions {
-        self.view().timing
-    }
-
-    pub(crate) fn raft(&self) -> Ref<'_, Node> {
-        Ref::map(self.view(), View::node)
+        self.read(Engine::timing)
     }
 
     /// The membership according to the Raft log, including changes that are not committed yet.
-    pub(crate) fn membership(&self) -> Ref<'_, Membership> {
-        Ref::map(self.raft(), Node::membership)
+    pub(crate) fn membership(&self) -> Rc<Membership> {
+        self.status().membership.clone()
     }
 
     /// The replicated record (*row*) of each member, and the cluster's settings.
-    pub(crate) fn member_table(&self) -> Ref<'_, MemberTable> {
-        Ref::map(self.view(), |view| &view.member_table)
+    pub(crate) fn member_table(&self) -> Rc<MemberTable> {
+        self.status().member_table.clone()
     }
 
     /// A copy of a member's record in the member table.
@@ -254,26 +216,22 @@ impl Engine {
         self.member_table().cluster.clone()
     }
 
-    pub(crate) fn metrics(&self) -> MemberMetrics {
-        self.state().metrics()
-    }
-
     pub(crate) fn repairs(&self) -> &Arc<RepairLog> {
         &self.workers.repairs
     }
 
     /// The small files whose last write has failed. None once the storage has failed as a whole.
     pub(crate) fn unsaved_files(&self) -> Vec<Arc<RememberedFile>> {
-        let repairs = self.workers.repairs.file.clone();
-        let files = [self.dir.identity_file(), repairs, self.workers.access_file.clone()];
-        let is_halted = self.view().has_storage_failed();
+        let BoardHost { repairs, access, .. } = &*self.workers.host;
+        let files = [self.dir.identity_file(), repairs.clone(), access.clone()];
+        let is_halted = self.status().storage.has_failed;
         files.into_iter().filter(|file| file.has_failed() && !is_halted).collect()
     }
 
     /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.
     pub(crate) fn liveness(&self) -> Liveness {
         let mut liveness = self.workers.liveness.snapshot();
-        if self.view().has_storage_failed() {
+        if self.status().storage.has_failed {
             // These threads have no work left, and a restart would interrupt the devices.
             liveness.log = Duration::ZERO;
             liveness.store = Duration::ZERO;
@@ -283,20 +241,54 @@ impl Engine {
 
     /// Fails if the store is damaged, or if a CORRUPT alarm names this member.
     pub(crate) fn check_intact(&self) -> Result<(), Error> {
-        let state = self.state();
-        if state.view.is_repairing() {
-            return Err(Error::NotReady);
-        }
-        if state.policies.alarms.is_corrupt() { Err(Error::Corrupt) } else { Ok(()) }
+        self.read(Engine::check_intact)
     }
 }
 
-/// For the engine's own modules.
-impl Engine {
+/// Changes to this member's local state, which take effect immediately.
+impl EngineHandle {
+    pub(crate) fn control(&self, control: Control) {
+        self.engine.borrow_mut().control(Instant::now(), control);
+        self.schedule_turn();
+    }
+
+    /// Changes `member.toml`. If the write fails, it is retried in the background. This blocks the
+    /// main thread on the disk, but the file is small and is rewritten only a few times in a
+    /// member's life.
+    pub(crate) fn update_identity(
+        &self,
+        change: impl FnOnce(&mut Identity),
+    ) -> Result<(), OpenError> {
+        change(&mut self.identity.borrow_mut());
+
+        // After a failure, the identity may be incomplete, or belong to an older format.
+        if !self.status().storage.has_failed {
+            self.dir.save_identity(self.identity().clone())?;
+        }
+        Ok(())
+    }
+
+    /// How long ago a revision was created, or `None` if this member did not observe it.
+    pub(crate) fn revision_age(&self, revision: Revision) -> Option<Duration> {
+        self.with_engine(|engine| engine.revision_age(Instant::now(), revision))
+    }
+
+    /// Waits for the engine's next call. Pass its result to `finish_call`.
+    pub(crate) async fn next_call(&self) -> Call {
+        self.calls.1.recv().await.expect("the handle owns the sender")
+    }
+
+    pub(crate) fn finish_call(&self, call: Call, result: CallResult) {
+        self.submit(Request::CallDone(call, result));
+    }
+}
+
+/// For this module and its children.
+impl EngineHandle {
     /// Queues a request for the next turn.
-    fn submit(&self, request: EngineRequest) {
+    fn submit(&self, request: Request) {
         let request = match &*self.polled_trace.borrow() {
-            Some(recorder) => EngineRequest::Traced(recorder.clone(), Box::new(request)),
+            Some(recorder) => Request::Traced(recorder.clone(), Box::new(request)),
             None => request,
         };
 
@@ -309,7 +301,7 @@ impl Engine {
     }
 
     /// Queues a request for the next turn and waits for the response.
-    async fn request<T>(&self, request: impl FnOnce(Rc<Slot<T>>) -> EngineRequest) -> T {
+    async fn request<T>(&self, request: impl FnOnce(Rc<Slot<T>>) -> Request) -> T {
         let slot = Slot::new();
         self.submit(request(slot.clone()));
         slot.get().await
@@ -320,14 +312,8 @@ impl Engine {
         self.wakeups.event_loop.borrow().wake_by_ref();
     }
 
-    /// Borrows the state for reading.
-    fn state(&self) -> Ref<'_, EngineState> {
-        self.state.borrow()
-    }
-
-    /// Changes the state between two turns.
-    fn with_state<T>(&self, action: impl FnOnce(&mut EngineState) -> T) -> T {
-        action(&mut self.state.borrow_mut())
+    fn with_engine<T>(&self, action: impl FnOnce(&mut Engine) -> T) -> T {
+        action(&mut self.engine.borrow_mut())
     }
 }
 

@@ -10,7 +10,7 @@ use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 
 use super::block_on::SleepMode;
-use super::{Engine, OnDrop};
+use super::{EngineHandle, OnDrop};
 
 /// The tasks that wait for a change of some state, like a condition variable. The owner of the
 /// state calls `wake_all` after each change.
@@ -74,18 +74,18 @@ impl Wakeups {
     }
 }
 
-impl Engine {
+impl EngineHandle {
     /// Waits until a condition holds. It may depend on the engine's state and on its events.
     pub(crate) async fn wait_until(&self, condition: impl FnMut() -> bool) {
         self.wakeups.on_input.wait_until(condition).await;
     }
 
-    /// Lets the callers of [Engine::wait_until] see a change that a background task has made.
+    /// Lets the callers of [EngineHandle::wait_until] see a change that a background task has made.
     pub(crate) fn wake_waiters(&self) {
         self.wakeups.on_input.wake_all();
     }
 
-    /// Like [Engine::wait_until], but waits for at most `limit`. Returns whether the condition was
+    /// Like [EngineHandle::wait_until], but waits for at most `limit`. Returns whether the condition was
     /// met.
     pub(crate) async fn wait_with_timeout(
         &self,
@@ -97,10 +97,10 @@ impl Engine {
 
     /// Waits until a leader is known.
     pub(crate) async fn wait_for_leader(&self) -> NodeId {
-        self.wakeups.on_input.wait_for(|| self.view().leader()).await
+        self.wakeups.on_input.wait_for(|| self.status().leader).await
     }
 
-    /// Like [Engine::wait_until], but checks only after each tick. Use it for long-lived waits,
+    /// Like [EngineHandle::wait_until], but checks only after each tick. Use it for long-lived waits,
     /// which would otherwise slow down every request.
     pub(crate) async fn wait_on_ticks(&self, condition: impl FnMut() -> bool) {
         self.wakeups.on_tick.wait_until(condition).await;
@@ -114,8 +114,8 @@ impl Engine {
     /// Waits until all entries that were known to be committed before this member started are
     /// applied. Reads wait for this automatically.
     pub(crate) async fn wait_replayed(&self) {
-        if self.view().replay_progress().is_some() {
-            self.wait_until(|| self.view().replay_progress().is_none()).await;
+        if self.status().storage.replay_progress.is_some() {
+            self.wait_until(|| self.status().storage.replay_progress.is_none()).await;
         }
     }
 

@@ -11,17 +11,20 @@ use solder_base::input::natural_order;
 use solder_base::types::{NodeId, Revision};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DATA_CONFLICT;
+use solder_engine::Engine;
 
 use super::Health;
+use super::listings::Listings;
 use crate::board::client_writes::ClientWrites;
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 /// A text lists at most this many boards or keys.
 const LISTED_MAX: usize = 5;
 
 impl Health {
     pub(super) fn conflict_condition(&self) -> Option<Condition> {
-        let hides_keys = self.engine.policies().conflicts.hides_keys(&self.engine.view());
+        let hides_keys =
+            self.listings.borrow().hides_keys || self.engine.member_table().users.is_enabled;
         self.describe_conflict(hides_keys)
     }
 
@@ -30,12 +33,12 @@ impl Health {
         // Once another board is recovered, the advice is to join that board.
         let is_decided =
             || !self.has_leader() && self.split.borrow().departure_condition(engine).is_some();
-        if !engine.policies().conflicts.is_in_conflict() || is_decided() {
+        if !engine.status().data.is_in_conflict || is_decided() {
             return None;
         }
 
         let problem = describe_problem(engine);
-        let copies = Copies::new(engine);
+        let copies = Copies::new(engine, &self.listings.borrow());
         let details = format!(
             "{problem}. {}. Solder keeps each copy, and this board rejects writes",
             copies.describe(hides_keys)
@@ -57,14 +60,14 @@ impl Health {
     }
 }
 
-fn describe_problem(engine: &Engine) -> String {
-    let own = engine.view().display_name(engine.id());
+fn describe_problem(engine: &EngineHandle) -> String {
+    let own = engine.status().display_name(engine.id());
     let mut others =
-        Vec::from_iter(rivals(engine).into_iter().map(|id| engine.view().display_name(id)));
+        Vec::from_iter(rivals(engine).into_iter().map(|id| engine.status().display_name(id)));
     others.sort_by(|left, right| natural_order(left, right));
     let others = list(&others);
 
-    if engine.policies().conflicts.has_history_conflict(&engine.view()) {
+    if engine.read(Engine::has_history_conflict) {
         format!(
             "{own} and {others} have different writes, because a board has lost the end of its WAL"
         )
@@ -76,16 +79,15 @@ fn describe_problem(engine: &Engine) -> String {
 }
 
 /// The members whose data differs from this member's data.
-fn rivals(engine: &Engine) -> BTreeSet<NodeId> {
-    let mut rivals =
-        BTreeSet::from_iter(engine.policies().conflicts.lasting(&engine.view()).into_keys());
-    rivals.extend(engine.policies().conflicts.comparison().dissenters());
+fn rivals(engine: &EngineHandle) -> BTreeSet<NodeId> {
+    let mut rivals = BTreeSet::from_iter(engine.read(Engine::lasting_conflicts).into_keys());
+    rivals.extend(engine.read(Engine::dissenters));
     rivals
 }
 
 /// What this member knows of the copies, including its own.
 struct Copies<'a> {
-    engine: &'a Engine,
+    engine: &'a EngineHandle,
     listed: BTreeMap<NodeId, (Revision, ClientWrites)>,
     unusable: BTreeSet<NodeId>,
     /// The members that may have writes of their own, but have not listed them.
@@ -93,17 +95,17 @@ struct Copies<'a> {
 }
 
 impl Copies<'_> {
-    fn new(engine: &Engine) -> Copies<'_> {
+    fn new<'a>(engine: &'a EngineHandle, listings: &Listings) -> Copies<'a> {
         let links = engine.connections.links().into_iter();
         let connected = links.filter(|link| link.disconnected_for.is_none()).map(|link| link.id);
         let mut unheard = rivals(engine);
-        unheard.extend(connected.filter(|id| engine.view().is_voter(*id)));
+        unheard.extend(connected.filter(|id| engine.status().is_voter(*id)));
 
         let mut listed = BTreeMap::new();
         let mut unusable = BTreeSet::new();
-        for (id, revision) in engine.policies().conflicts.recoverable_revisions(&engine.view()) {
+        for (id, revision) in engine.read(Engine::recoverable_revisions) {
             unheard.remove(&id);
-            match engine.policies().conflicts.client_writes(&engine.view(), id) {
+            match listings.get(engine, id) {
                 Some(listing) => _ = listed.insert(id, listing),
                 None if revision.is_none() => _ = unusable.insert(id),
                 None => _ = unheard.insert(id),
@@ -130,7 +132,7 @@ impl Copies<'_> {
     }
 
     fn describe(&self, hides_keys: bool) -> String {
-        let name = |id: &NodeId| self.engine.view().display_name(*id);
+        let name = |id: &NodeId| self.engine.status().display_name(*id);
         let mut facts = Vec::new();
         for id in self.listed.keys().filter(|_| self.listed.len() > 1) {
             let keys = self.own_writes(*id);
@@ -158,9 +160,9 @@ fn list(items: &[impl Borrow<str>]) -> String {
     if items.len() > LISTED_MAX { shown + ", ..." } else { shown }
 }
 
-fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
-    let may_end_automatically = !engine.policies().conflicts.has_history_conflict(&engine.view())
-        && !engine.policies().conflicts.is_deadlocked(&engine.view());
+fn advice(engine: &EngineHandle, copies: &Copies<'_>) -> String {
+    let may_end_automatically =
+        !engine.read(Engine::has_history_conflict) && !engine.read(Engine::is_deadlocked);
     let first_step = if may_end_automatically {
         "start any boards that are offline, and wait while the boards check their data. If this \
          persists, "
@@ -181,15 +183,16 @@ fn advice(engine: &Engine, copies: &Copies<'_>) -> String {
     } else if let Some(best) = copies.complete() {
         format!(
             "keep the copy that has all client writes: stop Solder on all boards except {}, and {}",
-            engine.view().display_name(best),
-            engine.view().recovery_advice(best)
+            engine.status().display_name(best),
+            engine.status().recovery_advice(best)
         )
     } else {
         format!("no board has all writes, so {choose_yourself}")
     };
 
-    let view = engine.view();
+    let status = engine.status();
     let keeper = copies.complete().filter(|_| copies.unheard.is_empty());
-    let rejoin = keeper.map_or(view.rejoin_advice_for_others(), |id| view.rejoin_advice_except(id));
+    let rejoin =
+        keeper.map_or(status.rejoin_advice_for_others(), |id| status.rejoin_advice_except(id));
     format!("{first_step}{choice}. Then, on each other board, {rejoin}")
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use solder_base::input::format_elapsed;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
+use solder_raft::Node;
 
 use super::{Health, rollback};
 
@@ -36,9 +37,9 @@ impl Health {
     pub fn current_at(&self) -> Instant {
         let doubts = [
             self.currency.borrow().unconfirmed_since,
-            self.engine.view().storage.repairing_since,
-            self.engine.policies().conflicts.disputed_since(),
-            self.engine.policies().hung_disk.since(),
+            self.engine.status().data.repairing_since,
+            self.engine.status().data.disputed_since,
+            self.engine.status().storage.hung_since,
         ];
         doubts.into_iter().flatten().min().unwrap_or_else(Instant::now)
     }
@@ -51,21 +52,19 @@ impl Health {
     /// check. A leader lacks no entries, so it is current unless it fails to apply them.
     /// No member is current while its disk is hung or its store is damaged or in conflict.
     pub fn is_current(&self) -> bool {
-        if self.engine.policies().hung_disk.since().is_some()
+        if self.engine.status().storage.hung_since.is_some()
             || self.is_repairing()
-            || self.engine.policies().conflicts.is_in_conflict()
+            || self.engine.status().data.is_in_conflict
         {
             return false;
         }
-        if self.engine.view().is_leader() {
+        if self.engine.status().is_leader {
             return !self.is_stalled();
         }
 
-        let node = self.engine.raft();
-        let is_stale = !self.engine.view().has_disk_space()
+        let is_stale = !self.engine.status().has_disk_space()
             || self.is_check_overdue()
-            || node.is_catching_up()
-            || rollback::lacks_data(&node);
+            || self.engine.read_raft(|raft| raft.is_catching_up() || rollback::lacks_data(raft));
         self.has_leader() && !is_stale
     }
 
@@ -102,14 +101,15 @@ impl Health {
     }
 
     fn is_check_due(&self, since_last: Duration) -> bool {
-        if self.engine.view().is_alone() {
+        if self.engine.status().is_alone() {
             return false;
         }
         if !self.has_leader() {
             return true;
         }
 
-        let is_behind = self.engine.view().applied_index() < self.engine.raft().leader_commit();
+        let is_behind =
+            self.engine.status().storage.applied < self.engine.read_raft(Node::leader_commit);
         if is_behind || self.currency.borrow().checks_promptly {
             since_last >= self.liveness_times().check_interval
         } else {
@@ -127,8 +127,8 @@ impl Health {
         let mut currency = self.currency.borrow_mut();
         let previous_tick = currency.ticked_at.replace(now).unwrap_or(now);
 
-        let records = self.engine.policies().transfers.received();
-        let is_replaying = self.engine.view().replay_progress().is_some();
+        let records = self.engine.status().data.received_records;
+        let is_replaying = self.engine.status().storage.replay_progress.is_some();
         if records != currency.received_records
             || is_replaying
             || (self.is_repairing() && records.is_none())
@@ -149,13 +149,13 @@ impl Health {
         // A member may have to wait for its turn to copy the store.
         self.is_check_overdue()
             && currency.stalled_for >= self.liveness_times().grace
-            && !self.engine.raft().is_catching_up()
+            && !self.engine.read_raft(Node::is_catching_up)
     }
 
     pub(super) fn stall_condition(&self) -> Option<Condition> {
-        let has_known_cause = !self.engine.view().has_disk_space()
-            || rollback::lacks_data(&self.engine.raft())
-            || self.engine.policies().conflicts.is_in_conflict()
+        let has_known_cause = !self.engine.status().has_disk_space()
+            || self.engine.read_raft(rollback::lacks_data)
+            || self.engine.status().data.is_in_conflict
             || self.check_intact().is_err();
         if !self.is_stalled() || has_known_cause {
             return None;

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use solder_base::input::format_elapsed;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{CARD_FAILING, STORAGE_DAMAGED, STORAGE_REPAIRED};
+use solder_engine::Engine;
 
 use super::Health;
 use crate::board::open_error::{new_card_advice, salvage_advice};
 use crate::board::storage_failure::{FailureKind, StorageFailure};
-use crate::engine::Engine;
-use crate::engine::policy::repair;
-use crate::remedy::{self, Card, Remedy, Responders};
+use crate::engine::EngineHandle;
+use solder_engine::remedy::{self, Card, Remedy, Responders};
 
 /// How often damage is logged again while it lasts.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
@@ -28,17 +28,17 @@ pub(super) struct DamageReports {
 impl Health {
     /// Returns whether the store is damaged or being repaired. The member then serves no data.
     pub fn is_repairing(&self) -> bool {
-        self.engine.view().is_repairing()
+        self.engine.status().is_repairing()
     }
 
     /// Returns whether the member runs without its storage until the process ends.
     pub fn has_storage_failed(&self) -> bool {
-        self.engine.view().has_storage_failed()
+        self.engine.status().storage.has_failed
     }
 
     pub async fn wait_for_storage_failure(&self) -> StorageFailure {
         self.failure_waiters.wait_until(|| self.has_storage_failed()).await;
-        self.engine.view().storage.failure.clone().expect("a failure is final")
+        self.engine.read(Engine::failure).expect("a failure is final")
     }
 
     pub(crate) fn set_damaged_file(&self, file: Option<(String, String)>) {
@@ -107,8 +107,8 @@ impl Health {
     }
 }
 
-pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
-    if let Some(StorageFailure { kind, problem, mut fix }) = engine.view().storage.failure.clone() {
+pub(super) fn store_condition(engine: &EngineHandle) -> Option<Condition> {
+    if let Some(StorageFailure { kind, problem, mut fix }) = engine.read(Engine::failure) {
         if kind == FailureKind::Disk {
             fix += &format!(". {}", keep_data_advice(engine));
         }
@@ -118,7 +118,7 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
         );
         return Some(STORAGE_DAMAGED.with(details, fix));
     }
-    if !engine.view().is_repairing() {
+    if !engine.status().is_repairing() {
         return None;
     }
 
@@ -129,9 +129,9 @@ pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
 }
 
 /// How the data survives the replacement of this board's SD card.
-fn keep_data_advice(engine: &Engine) -> String {
+fn keep_data_advice(engine: &EngineHandle) -> String {
     let setup = engine.options().setup();
-    if !engine.view().has_others() {
+    if !engine.status().has_others() {
         let salvage = new_card_advice(setup);
         return format!("To keep the data of a single board, first {salvage}");
     }
@@ -141,7 +141,7 @@ fn keep_data_advice(engine: &Engine) -> String {
             .with_invitations(engine.member_table().uses_board_keys())
     };
     let is_needed_for_quorum =
-        engine.view().is_voter(engine.id()) && engine.view().voters().len() <= 2;
+        engine.status().is_voter(engine.id()) && engine.status().voters().len() <= 2;
     if is_needed_for_quorum {
         return format!(
             "To keep the data, stop Solder here, and {}. Afterwards, {} on the new card",
@@ -153,16 +153,16 @@ fn keep_data_advice(engine: &Engine) -> String {
 
     let rejoin = rejoin(Responders::Quorum("another board"));
     let removal = match rejoin {
-        Remedy::RejoinStatic { .. } => format!("remove the member {}, ", engine.view().name()),
+        Remedy::RejoinStatic { .. } => format!("remove the member {}, ", engine.status().name()),
         _ => String::new(),
     };
     format!("The other boards have the data: {removal}{} on the new card", rejoin.advice(setup))
 }
 
 /// Returns the state of the store's repair, and what an operator can do.
-fn explain_repair(engine: &Engine) -> (String, String) {
+fn explain_repair(engine: &EngineHandle) -> (String, String) {
     let salvage = salvage_advice(engine.options().setup());
-    if engine.view().is_alone() {
+    if engine.status().is_alone() {
         let state = if engine.options().recovery.auto_repair {
             "No other board has a copy. Solder keeps checking it, and repairs it only if no \
              current data is lost"
@@ -173,13 +173,14 @@ fn explain_repair(engine: &Engine) -> (String, String) {
     }
 
     let last_resort = last_resort(engine);
-    if !repair::has_source(&engine.view()) {
+    if !engine.read(Engine::has_repair_source) {
         return ("Solder cannot repair it, because no other board may vote".into(), last_resort);
     }
     if !engine.options().recovery.auto_repair {
         return (REPAIR_IS_OFF.into(), ENABLE_REPAIR.into());
     }
-    if let Some(delay) = engine.policies().repair.delay() {
+    if let Some(until) = engine.status().data.repair_delayed_until {
+        let delay = until.saturating_duration_since(Instant::now());
         let state = format!(
             "The damage keeps recurring, so the next repair starts in {}",
             format_elapsed(delay)
@@ -187,7 +188,7 @@ fn explain_repair(engine: &Engine) -> (String, String) {
         return (state, CARD_FAILING.fix().into());
     }
     // Having a leader is not enough, because its database may be damaged too.
-    if engine.policies().transfers.received().is_some() {
+    if engine.status().data.received_records.is_some() {
         return ("It is being repaired with a copy from the leader".into(), String::new());
     }
 
@@ -195,11 +196,11 @@ fn explain_repair(engine: &Engine) -> (String, String) {
     ("It is waiting for a copy from a leader with intact data".into(), fix)
 }
 
-fn wal_condition(engine: &Engine) -> Option<Condition> {
+fn wal_condition(engine: &EngineHandle) -> Option<Condition> {
     let what = engine.repairs().get().wal?;
     let (state, fix) = if !engine.options().recovery.auto_repair {
         (REPAIR_IS_OFF, ENABLE_REPAIR.to_owned())
-    } else if engine.view().has_leader() {
+    } else if engine.status().has_leader() {
         ("It is being repaired", String::new())
     } else {
         let fix = format!(
@@ -211,7 +212,7 @@ fn wal_condition(engine: &Engine) -> Option<Condition> {
     Some(STORAGE_DAMAGED.with(format!("{what}. {state}"), fix))
 }
 
-fn last_resort(engine: &Engine) -> String {
+fn last_resort(engine: &EngineHandle) -> String {
     let setup = engine.options().setup();
     format!(
         "stop Solder here, and {}. If no board has intact data, {}",

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use solder_base::input::{SizeStyle, format_elapsed, format_size};
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions};
+use solder_engine::Engine;
 
 use super::Health;
-use crate::engine::Engine;
-use crate::engine::policy::quotas;
+use crate::engine::EngineHandle;
 
 /// A good SD card syncs in under 20 ms.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -105,8 +105,8 @@ impl DiskMonitor {
     }
 
     /// Logs a warning each time that the data gets close to a quota.
-    pub(super) fn log_quota(&mut self, engine: &Engine) {
-        let condition = quotas::conditions::nearly_full(&engine.view(), &engine.policies().alarms);
+    pub(super) fn log_quota(&mut self, engine: &EngineHandle) {
+        let condition = engine.read(Engine::quota_condition);
         if let Some(condition) = &condition
             && !self.is_quota_logged
         {
@@ -116,55 +116,55 @@ impl DiskMonitor {
     }
 
     /// Logs when the leader stops or resumes sending entries to a member with a full disk.
-    pub(super) fn log_paused_members(&mut self, engine: &Engine) {
-        if !engine.view().is_leader() {
+    pub(super) fn log_paused_members(&mut self, engine: &EngineHandle) {
+        if !engine.status().is_leader {
             self.paused_members.clear();
             return;
         }
 
-        let node = engine.raft();
-        let paused: BTreeSet<NodeId> =
-            node.membership().members().filter(|id| node.is_peer_paused(*id)).collect();
+        let paused: BTreeSet<NodeId> = engine.read_raft(|raft| {
+            raft.membership().members().filter(|id| raft.is_peer_paused(*id)).collect()
+        });
 
         for id in paused.difference(&self.paused_members) {
             log::warn!("{}", paused_condition(engine, *id));
         }
         for id in self.paused_members.difference(&paused) {
-            log::info!("resuming replication to {}", engine.view().describe_member(*id));
+            log::info!("resuming replication to {}", engine.status().describe_member(*id));
         }
         self.paused_members = paused;
     }
 
-    pub(super) fn paused_conditions(&self, engine: &Engine) -> Vec<Condition> {
+    pub(super) fn paused_conditions(&self, engine: &EngineHandle) -> Vec<Condition> {
         self.paused_members.iter().map(|id| paused_condition(engine, *id)).collect()
     }
 }
 
-fn paused_condition(engine: &Engine, id: NodeId) -> Condition {
-    if let Some(condition) = quotas::conditions::full_map(&engine.view(), id) {
+fn paused_condition(engine: &EngineHandle, id: NodeId) -> Condition {
+    if let Some(condition) = engine.read(|engine| engine.full_map_condition(id)) {
         return condition;
     }
 
-    let member = engine.view().describe_member(id);
+    let member = engine.status().describe_member(id);
     let details =
         format!("the disk of {member} is full, so the cluster continues without that member");
-    conditions::DISK_FULL.report(details).about_board(id, engine.view().display_name(id))
+    conditions::DISK_FULL.report(details).about_board(id, engine.status().display_name(id))
 }
 
 /// Returns a condition if this board's disk or map is full. The board may then never receive the
 /// entries that a request waits for.
-pub(super) fn full_condition(engine: &Engine) -> Option<Condition> {
-    if engine.view().has_disk_space() {
+pub(super) fn full_condition(engine: &EngineHandle) -> Option<Condition> {
+    if engine.status().has_disk_space() {
         return None;
     }
-    if let Some(condition) = quotas::conditions::full_map(&engine.view(), engine.id()) {
+    if let Some(condition) = engine.read(|it| it.full_map_condition(engine.id())) {
         return Some(condition);
     }
 
-    let name = engine.view().name();
+    let name = engine.status().name();
     let details =
         format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
-    let alternative = if engine.view().has_others() { ", or use another member" } else { "" };
+    let alternative = if engine.status().has_others() { ", or use another member" } else { "" };
     let fix = format!("free some space on this board{alternative}");
     Some(conditions::DISK_FULL.with(details, fix))
 }
@@ -182,8 +182,8 @@ pub(super) fn remove_mistaken_full_disks(all: &mut Vec<Condition>) {
 }
 
 /// Corrects the explanation of a missing leader, which assumes that every reachable voter votes.
-pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condition]) {
-    let voters: Vec<String> = engine.view().voters().iter().map(NodeId::to_string).collect();
+pub(super) fn explain_election_with_hung_disks(engine: &EngineHandle, all: &mut [Condition]) {
+    let voters: Vec<String> = engine.status().voters().iter().map(NodeId::to_string).collect();
     let is_hung_voter = |condition: &Condition| {
         condition.is(conditions::DISK_HUNG) && voters.contains(&condition.member)
     };
@@ -202,10 +202,13 @@ pub(super) fn explain_election_with_hung_disks(engine: &Engine, all: &mut [Condi
 impl Health {
     /// Returns a condition while a write to this board's disk is overdue.
     pub fn hung_disk_condition(&self) -> Option<Condition> {
-        let age = format_elapsed(self.engine.policies().hung_disk.since()?.elapsed());
-        let name = self.engine.view().name();
-        let effect =
-            if self.engine.view().has_others() { "store changes or vote" } else { "store changes" };
+        let age = format_elapsed(self.engine.status().storage.hung_since?.elapsed());
+        let name = self.engine.status().name();
+        let effect = if self.engine.status().has_others() {
+            "store changes or vote"
+        } else {
+            "store changes"
+        };
         let details = format!(
             "the disk of {name} has not finished a write for {age}, so that board cannot {effect}"
         );
@@ -216,7 +219,7 @@ impl Health {
     pub(super) fn free_space_condition(&self, found: &[Condition]) -> Option<Condition> {
         let id = self.engine.id();
         let warning =
-            self.disk_usage()?.condition()?.about_board(id, self.engine.view().display_name(id));
+            self.disk_usage()?.condition()?.about_board(id, self.engine.status().display_name(id));
 
         let is_known =
             |other: &Condition| other.is(conditions::DISK_FULL) && other.member == warning.member;
@@ -235,16 +238,16 @@ impl Health {
     /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota.
     /// Returns `None` if there is enough space.
     pub fn explain_no_space(&self) -> Option<String> {
-        let view = self.engine.view();
-        let alarms = &self.engine.policies().alarms;
-        let mut active = alarms.active(&view);
+        let mut active = self.engine.read(Engine::alarms);
         active.retain(|(_, kind)| *kind == AlarmKind::NoSpace);
         if active.is_empty() {
             return full_condition(&self.engine).map(|condition| condition.to_string());
         }
 
-        let explanations: Vec<String> =
-            active.into_iter().map(|alarm| alarms.condition(&view, alarm).to_string()).collect();
+        let explanations: Vec<String> = active
+            .into_iter()
+            .map(|alarm| self.engine.read(|engine| engine.alarm_condition(alarm)).to_string())
+            .collect();
         Some(explanations.join("; "))
     }
 }

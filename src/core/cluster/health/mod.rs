@@ -12,6 +12,7 @@ mod currency;
 mod damage;
 mod disk;
 mod former_peers;
+pub(crate) mod listings;
 mod liveness_times;
 mod quorum_loss;
 mod reachability;
@@ -30,6 +31,7 @@ use solder_base::signal::{join_all, within};
 use solder_base::types::{Error, NodeId};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{self, BOARD_UNRESPONSIVE, Code};
+use solder_engine::Engine;
 use solder_peer::PeerMetrics;
 use solder_replica::{PeerRequest, PeerResponse};
 
@@ -42,9 +44,9 @@ use self::quorum_loss::LeaderOutage;
 use self::rollback::RollbackLog;
 use self::split::SplitDetector;
 use self::timeout_advice::TimeoutAdvisor;
-use crate::engine::policy::{formation, links, quotas, timeouts};
-use crate::engine::{Engine, EngineEvent, MemberMetrics, Waiters};
+use crate::engine::{EngineHandle, Waiters};
 use crate::threads::liveness::Liveness;
+use solder_engine::{EngineEvent, MemberMetrics};
 
 /// The share of a request's time for which the leader waits for each member. It needs the rest to
 /// respond.
@@ -61,7 +63,7 @@ const RENEWAL_CHECKS: u32 = 10;
 
 /// Metrics, and the conditions (problems) of this member and its cluster.
 pub struct Health {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     /// Conditions that other components have reported, by code.
     reported: RefCell<BTreeMap<String, Condition>>,
     disk: RefCell<DiskMonitor>,
@@ -69,6 +71,7 @@ pub struct Health {
     /// Warns about storage that has lost acknowledged writes.
     rollback: RefCell<RollbackLog>,
     /// Detects that a recovery or a restore has split the boards into two clusters.
+    pub(crate) listings: RefCell<listings::Listings>,
     split: RefCell<SplitDetector>,
     currency: RefCell<Currency>,
     damage: RefCell<DamageReports>,
@@ -79,7 +82,7 @@ pub struct Health {
 }
 
 impl Health {
-    pub(crate) fn new(engine: Rc<Engine>) -> Health {
+    pub(crate) fn new(engine: Rc<EngineHandle>) -> Health {
         let now = Instant::now();
         Health {
             engine,
@@ -87,6 +90,7 @@ impl Health {
             disk: RefCell::default(),
             outage: RefCell::default(),
             rollback: RefCell::new(RollbackLog::new(now)),
+            listings: RefCell::default(),
             split: RefCell::default(),
             currency: RefCell::default(),
             damage: RefCell::default(),
@@ -108,6 +112,7 @@ impl Health {
                 self.log_damage();
                 self.failure_waiters.wake_all();
             }
+            EngineEvent::DisputeBegan => self.listings.borrow_mut().on_dispute_began(),
             EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
             EngineEvent::PeerDeparted(id, departure) => {
                 self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
@@ -115,7 +120,9 @@ impl Health {
             EngineEvent::FormerPeer { address, has_leader } => {
                 self.split.borrow_mut().record_former_peer(&self.engine, *address, *has_leader)
             }
-            EngineEvent::MembersChanged | EngineEvent::AccessRows { .. } => {}
+            EngineEvent::MembersChanged
+            | EngineEvent::AccessRows { .. }
+            | EngineEvent::RoleStamped(_) => {}
         }
     }
 
@@ -155,7 +162,7 @@ impl Health {
         let mut all = Vec::new();
         // The damage is the only reason why a single or halted board has no leader.
         let is_explained =
-            self.has_storage_failed() || (self.is_repairing() && self.engine.view().is_alone());
+            self.has_storage_failed() || (self.is_repairing() && self.engine.status().is_alone());
         if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters())
             && !is_explained
         {
@@ -172,19 +179,19 @@ impl Health {
         let engine = &self.engine;
         let mut all = Vec::new();
 
-        for alarm in engine.policies().alarms.active(&engine.view()) {
-            all.push(engine.policies().alarms.condition(&engine.view(), alarm));
+        for alarm in engine.read(Engine::alarms) {
+            all.push(engine.read(|engine| engine.alarm_condition(alarm)));
         }
         all.extend(self.disk.borrow().paused_conditions(engine));
-        all.extend(quotas::conditions::nearly_full(&engine.view(), &engine.policies().alarms));
+        all.extend(engine.read(Engine::quota_condition));
         all.extend(self.own_conditions());
         all.extend(self.split.borrow().conditions(engine));
 
-        all.extend(formation::condition(&engine.view()));
-        all.extend(links::conditions::all(&engine.view(), &engine.policies().link_reports));
-        all.extend(engine.policies().transfers.conditions(&engine.view()));
+        all.extend(engine.read(Engine::formation_condition));
+        all.extend(engine.read(Engine::link_conditions));
+        all.extend(engine.read(Engine::transfer_conditions));
 
-        let leads_others = engine.view().is_leader() && engine.view().has_others();
+        let leads_others = engine.status().is_leader && engine.status().has_others();
         if leads_others && let Some(condition) = self.timeouts.borrow().condition(engine) {
             all.push(condition);
         }
@@ -203,13 +210,13 @@ impl Health {
             self.disk.borrow().slow_disk_condition(),
             self.replay_status().map(|details| conditions::STARTING.with(details, "")),
             rollback::condition(engine),
-            timeouts::profile_condition(&engine.view()),
+            engine.read(Engine::timeouts_condition),
         ];
 
         let own_id = engine.id();
         let reported = self.reported.borrow();
         let all = detected.into_iter().flatten().chain(reported.values().cloned());
-        all.map(|condition| condition.about_board(own_id, engine.view().display_name(own_id)))
+        all.map(|condition| condition.about_board(own_id, engine.status().display_name(own_id)))
             .collect()
     }
 
@@ -220,7 +227,7 @@ impl Health {
             .or_else(|| self.hung_disk_condition())
             .or_else(|| self.conflict_condition())
             .or_else(|| self.explain_no_leader())
-            .or_else(|| formation::condition(&self.engine.view()))
+            .or_else(|| self.engine.read(Engine::formation_condition))
             .or_else(|| self.explain_stale())
     }
 
@@ -241,7 +248,7 @@ impl Health {
 
     /// The first step of `cluster_conditions`.
     pub async fn remote_conditions(&self) -> Vec<Condition> {
-        let leader = self.engine.view().leader();
+        let leader = self.engine.status().leader;
         match leader {
             Some(leader) if leader != self.engine.id() => {
                 let include_followers = true;
@@ -281,7 +288,7 @@ impl Health {
     /// Returns nothing unless this member leads.
     async fn collect_from_followers(&self) -> Vec<Condition> {
         let mut online: Vec<NodeId> = self.engine.membership().members().collect();
-        online.retain(|id| self.engine.raft().is_responsive(*id));
+        online.retain(|id| self.engine.read_raft(|raft| raft.is_responsive(*id)));
         self.collect_from(online).await
     }
 
@@ -318,7 +325,7 @@ impl Health {
 
     /// Describes the progress of the log replay, or returns `None` once it is complete.
     pub fn replay_status(&self) -> Option<String> {
-        let (applied, until) = self.engine.view().replay_progress()?;
+        let (applied, until) = self.engine.status().storage.replay_progress?;
         Some(format!(
             "starting: replayed {applied} of {until} WAL entries. Reads wait until the replay is \
              complete"
@@ -328,14 +335,14 @@ impl Health {
     /// Returns whether less than 90% of the storage quota is used. Beyond that, access tokens with
     /// restricted rights cannot add data.
     pub fn allows_restricted_writes(&self) -> bool {
-        quotas::allows_restricted_writes(&self.engine.view())
+        self.engine.read(Engine::allows_restricted_writes)
     }
 
     pub fn metrics(&self) -> MemberMetrics {
         MemberMetrics {
             is_storage_damaged: self.damage_condition().is_some(),
             storage_repairs: self.engine.repairs().get().repairs.into(),
-            ..self.engine.metrics()
+            ..self.engine.read(Engine::metrics)
         }
     }
 
@@ -351,7 +358,7 @@ impl Health {
 
     /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
     pub fn has_leader(&self) -> bool {
-        self.engine.view().has_leader()
+        self.engine.status().has_leader()
     }
 
     /// Waits until this member has not been current for three election timeouts, as etcd does for

@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
+use solder_engine::Control;
+use solder_raft::Node;
 
 use super::{Health, rollback};
-use crate::engine::REPLACE_AFTER_S;
-use crate::remedy::{self, Card, Remedy, Responders};
+use solder_engine::REPLACE_AFTER_S;
+use solder_engine::remedy::{self, Card, Remedy, Responders};
 
 /// The time without a leader before the reason is logged.
 const WARN_AFTER: Duration = Duration::from_secs(20);
@@ -98,13 +100,13 @@ impl Health {
         }
 
         // A learner keeps no connections to voters, so it tries to connect when a client asks.
-        self.engine.with_policies(|policies, view| policies.link_tester.test_voters(view));
+        self.engine.control(Control::TestVoters);
         self.no_leader_condition()
     }
 
     /// Logs why there is no leader, if that is due. Called at each tick.
     pub(super) fn warn_without_leader(&self, now: Instant) {
-        let is_leaderless = !self.has_leader() && !self.engine.view().voters().is_empty();
+        let is_leaderless = !self.has_leader() && !self.engine.status().voters().is_empty();
         let is_due = self.outage.borrow_mut().is_warning_due(is_leaderless, now);
 
         // Damaged or rolled-back storage has its own reminder.
@@ -124,12 +126,12 @@ impl Health {
             return Some(departure);
         }
 
-        if self.engine.raft().has_history_conflict() {
+        if self.engine.read_raft(Node::has_history_conflict) {
             let details = "no leader: the boards have conflicting data";
             let fix = "follow the advice for `data-conflict` in `solder status`";
             return Some(conditions::NO_LEADER.with(details, fix));
         }
-        if self.engine.view().voters().is_empty() {
+        if self.engine.status().voters().is_empty() {
             return None;
         }
         self.power_cut_condition().or_else(|| Some(self.voter_connectivity().condition()))
@@ -138,13 +140,14 @@ impl Health {
     /// Names the voters that have not started since a power cut. They are probably still booting,
     /// so this is not `NO_QUORUM`, whose advice is a recovery.
     fn power_cut_condition(&self) -> Option<Condition> {
-        let wait = self.engine.raft().power_cut_wait()?;
-        let view = self.engine.view();
-        let mut names = Vec::from_iter(wait.voters.iter().map(|&id| view.display_name(id)));
+        let wait = self.engine.read_raft(Node::power_cut_wait)?;
+        let status = self.engine.status();
+        let mut names = Vec::from_iter(wait.voters.iter().map(|&id| status.display_name(id)));
         names.sort();
         let names = names.join(", ");
 
-        let has_quorum = view.voters().len() - wait.voters.len() >= view.membership().quorum_size();
+        let has_quorum =
+            status.voters().len() - wait.voters.len() >= status.membership.quorum_size();
         if !has_quorum {
             let details = format!("no leader: after a power cut, waiting for {names} to start");
             let fix = "wait for the missing boards to boot, or check their power and network";
@@ -189,12 +192,12 @@ impl Health {
     /// What to do if the quorum is lost for good.
     pub fn recovery_advice(&self) -> String {
         let engine = &self.engine;
-        let mut logs = Vec::from_iter(engine.raft().peer_log_ends());
+        let mut logs = engine.read_raft(|raft| Vec::from_iter(raft.peer_log_ends()));
         let reachable = engine.connections.reachable_peers();
-        logs.retain(|(id, last)| reachable.contains(id) && *last > engine.raft().last());
+        logs.retain(|(id, last)| reachable.contains(id) && *last > engine.read_raft(Node::last));
 
         let newest = logs.into_iter().max_by_key(|&(id, last)| (last, id));
-        engine.view().recovery_advice(newest.map_or(engine.id(), |(id, _)| id))
+        engine.status().recovery_advice(newest.map_or(engine.id(), |(id, _)| id))
     }
 
     fn voter_connectivity(&self) -> VoterConnectivity {
@@ -210,8 +213,8 @@ impl Health {
 
         let mut reachable = Vec::new();
         let mut missing = Vec::new();
-        for id in engine.view().voters() {
-            let name = engine.view().display_name(id);
+        for id in engine.status().voters() {
+            let name = engine.status().display_name(id);
             if id == engine.id() {
                 reachable.push(name);
                 continue;
@@ -222,7 +225,7 @@ impl Health {
             };
 
             if let Some(unreachable_for) = link.unreachable_for() {
-                let details = engine.view().describe_unreachable(link);
+                let details = engine.status().describe_unreachable(link);
                 missing.push(MissingVoter { name, unreachable_for, details });
             } else {
                 reachable.push(name);
@@ -236,7 +239,7 @@ impl Health {
             explanation,
         });
         VoterConnectivity {
-            is_voter: engine.view().is_voter(engine.id()),
+            is_voter: engine.status().is_voter(engine.id()),
             reachable,
             missing,
             rolled_back,
@@ -343,7 +346,7 @@ mod tests {
     use solder_peer::{PeerReachability, PeerUrl};
 
     use super::*;
-    use crate::engine::describe_unreachable;
+    use solder_engine::describe_unreachable;
 
     fn missing(name: &str, attempts: &[(&str, Option<&str>)], seconds: u64) -> MissingVoter {
         let attempt = |(url, why): &(&str, Option<&str>)| {

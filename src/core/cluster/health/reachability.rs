@@ -8,6 +8,7 @@
 //! board is also trying to establish it.
 
 use solder_base::types::NodeId;
+use solder_engine::Engine;
 use solder_replica::autopilot::Contact;
 
 use super::Health;
@@ -35,7 +36,7 @@ impl Health {
     /// The members that this member judges by its own connections.
     fn expected_peers(&self, roles: &[MemberRole]) -> Vec<NodeId> {
         // The leader connects to all members.
-        if self.engine.view().is_leader() {
+        if self.engine.status().is_leader {
             return self.engine.membership().members().collect();
         }
 
@@ -47,9 +48,9 @@ impl Health {
         }
 
         // A voter checks the other voters, and a learner checks only the leader.
-        if self.engine.view().is_voter(self.engine.id()) {
-            self.engine.view().voters()
-        } else if let Some(leader) = self.engine.view().leader() {
+        if self.engine.status().is_voter(self.engine.id()) {
+            self.engine.status().voters()
+        } else if let Some(leader) = self.engine.status().leader {
             vec![leader]
         } else {
             Vec::new()
@@ -83,11 +84,11 @@ impl Health {
         let link = links.iter().find(|link| link.id == id && link.disconnected_for.is_some())?;
 
         // Only a leader needs connections to learners.
-        let is_needed = self.engine.view().is_leader() || link.tried_for.is_some();
+        let is_needed = self.engine.status().is_leader || link.tried_for.is_some();
         if !is_needed {
             return None;
         }
-        Some(self.engine.view().describe_unreachable(link))
+        Some(self.engine.status().describe_unreachable(link))
     }
 
     /// The members that this board refuses for their version.
@@ -99,7 +100,7 @@ impl Health {
     /// The learners that a newly elected leader has not tried to connect to yet. Voters are always
     /// connected, but a leader connects to learners only after its election.
     fn untried_learners(&self) -> Vec<NodeId> {
-        if !self.engine.policies().autopilot.is_new_leader(&self.engine.view()) {
+        if !self.engine.read(Engine::is_new_leader) {
             return Vec::new();
         }
 

@@ -18,7 +18,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_raft::{Node, Notice};
 
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 /// How often to check whether a reminder is needed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,17 +49,17 @@ impl RollbackLog {
     }
 
     /// Logs a notice from Raft.
-    pub(super) fn log_notice(&mut self, engine: &Engine, notice: &Notice) {
+    pub(super) fn log_notice(&mut self, engine: &EngineHandle, notice: &Notice) {
         match *notice {
             Notice::RolledBack { by, last, votes } => {
-                log_own_rollback(&engine.view().display_name(by), last, votes);
+                log_own_rollback(&engine.status().display_name(by), last, votes);
             }
             Notice::Recovered { last } => {
                 self.rolled_back_since = None;
                 log::info!("this board has all data again, up to entry {last}, and can vote");
             }
             Notice::PeerLostEntries { peer, acknowledged } => {
-                self.log_peer_rollback(&engine.view().display_name(peer), acknowledged);
+                self.log_peer_rollback(&engine.status().display_name(peer), acknowledged);
             }
             Notice::LeaderWasSilent { .. } => {}
         }
@@ -75,13 +75,14 @@ impl RollbackLog {
 
     /// Rolled-back storage that no leader is repairing needs an operator, so every member that
     /// knows of it logs a reminder.
-    pub(super) fn remind(&mut self, engine: &Engine, now: Instant) {
+    pub(super) fn remind(&mut self, engine: &EngineHandle, now: Instant) {
         if now.saturating_duration_since(self.checked_at) < CHECK_INTERVAL {
             return;
         }
         self.checked_at = now;
 
-        let has_leader = engine.view().has_leader() && engine.raft().is_leader_confirmed();
+        let has_leader =
+            engine.status().has_leader() && engine.read_raft(Node::is_leader_confirmed);
         let problem = if has_leader { None } else { explain(engine) };
         let Some(problem) = problem else {
             self.rolled_back_since = None;
@@ -122,13 +123,14 @@ pub(super) fn lacks_data(node: &Node) -> bool {
 }
 
 /// Why this member is not ready, for its status and `/readyz`.
-pub(super) fn condition(engine: &Engine) -> Option<Condition> {
-    let node = engine.raft();
-    if !node.is_rolled_back() {
+pub(super) fn condition(engine: &EngineHandle) -> Option<Condition> {
+    if !engine.read_raft(Node::is_rolled_back) {
         return None;
     }
 
-    let awaited: Vec<_> = node.awaited_voters().map(|id| engine.view().display_name(id)).collect();
+    let status = engine.status();
+    let awaited: Vec<_> =
+        engine.read_raft(|raft| raft.awaited_voters().map(|id| status.display_name(id)).collect());
     if !awaited.is_empty() {
         let awaited = awaited.join(", ");
         return Some(STORAGE_ROLLED_BACK.report(format!(
@@ -137,7 +139,7 @@ pub(super) fn condition(engine: &Engine) -> Option<Condition> {
         )));
     }
 
-    let state = if node.is_leader_confirmed() {
+    let state = if engine.read_raft(Node::is_leader_confirmed) {
         "The leader is sending the missing data"
     } else {
         "The board is waiting for a leader that has a quorum without this board"
@@ -146,17 +148,18 @@ pub(super) fn condition(engine: &Engine) -> Option<Condition> {
 }
 
 /// The names of the voters whose storage was rolled back.
-pub(super) fn rolled_back_voters(engine: &Engine) -> Vec<String> {
-    let node = engine.raft();
+pub(super) fn rolled_back_voters(engine: &EngineHandle) -> Vec<String> {
     let mut names = Vec::new();
-    for &id in &node.membership().voters {
-        let is_rolled_back = if id == node.id() {
-            node.is_rolled_back()
-        } else {
-            node.rolled_back_peers().contains(&id)
+    for id in engine.status().voters() {
+        let is_rolled_back = |raft: &Node| {
+            if id == raft.id() {
+                raft.is_rolled_back()
+            } else {
+                raft.rolled_back_peers().contains(&id)
+            }
         };
-        if is_rolled_back {
-            names.push(engine.view().display_name(id));
+        if engine.read_raft(is_rolled_back) {
+            names.push(engine.status().display_name(id));
         }
     }
 
@@ -166,7 +169,7 @@ pub(super) fn rolled_back_voters(engine: &Engine) -> Vec<String> {
 
 /// If rolled-back storage prevents a leader from being elected or trusted, explains that and
 /// what an operator can do.
-pub(super) fn explain(engine: &Engine) -> Option<String> {
+pub(super) fn explain(engine: &EngineHandle) -> Option<String> {
     let rolled_back = rolled_back_voters(engine);
     if rolled_back.is_empty() {
         return None;
@@ -179,20 +182,20 @@ pub(super) fn explain(engine: &Engine) -> Option<String> {
     }
 }
 
-fn explain_only_voter(engine: &Engine, voter: &str) -> String {
+fn explain_only_voter(engine: &EngineHandle, voter: &str) -> String {
     let problem =
         format!("the only voter, {voter}, rejects writes because its storage was rolled back");
 
     let (last, newest_id) = newest_log(engine);
-    let newest = engine.view().display_name(newest_id);
+    let newest = engine.status().display_name(newest_id);
     let knows_newer_data = newest != voter;
     if knows_newer_data {
         format!(
             "{problem}. {newest} has newer data, up to entry {last}. To keep the newer data, stop \
              {voter} and {}. To keep the older data, start {voter} with --force-new-cluster. Then, \
              on each other board, {}",
-            engine.view().recovery_advice(newest_id),
-            engine.view().rejoin_advice_except(newest_id)
+            engine.status().recovery_advice(newest_id),
+            engine.status().rejoin_advice_except(newest_id)
         )
     } else {
         format!(
@@ -202,7 +205,7 @@ fn explain_only_voter(engine: &Engine, voter: &str) -> String {
     }
 }
 
-fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
+fn explain_several_voters(engine: &EngineHandle, rolled_back: &[String]) -> String {
     let voters = engine.membership().voters.len();
     let count = rolled_back.len();
     let names = rolled_back.join(", ");
@@ -212,12 +215,12 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
     );
 
     let (last, newest_id) = newest_log(engine);
-    let newest = engine.view().display_name(newest_id);
+    let newest = engine.status().display_name(newest_id);
     let newest_data = format!("{newest} has the newest known data, up to entry {last}");
     let recovery = format!(
         "stop the other boards and {}. Then, on each other board, {}",
-        engine.view().recovery_advice(newest_id),
-        engine.view().rejoin_advice_except(newest_id)
+        engine.status().recovery_advice(newest_id),
+        engine.status().rejoin_advice_except(newest_id)
     );
 
     let needed = engine.membership().quorum_size();
@@ -236,13 +239,13 @@ fn explain_several_voters(engine: &Engine, rolled_back: &[String]) -> String {
 }
 
 /// The end of the longest log, and the member that has it.
-fn newest_log(engine: &Engine) -> (EntryId, NodeId) {
-    let node = engine.raft();
-
-    // The higher id wins a tie, so that all boards name the same member.
-    let mut newest = (node.last(), node.id());
-    for (id, last) in node.peer_log_ends() {
-        newest = newest.max((last, id));
-    }
-    newest
+fn newest_log(engine: &EngineHandle) -> (EntryId, NodeId) {
+    engine.read_raft(|raft| {
+        // The higher id wins a tie, so that all boards name the same member.
+        let mut newest = (raft.last(), raft.id());
+        for (id, last) in raft.peer_log_ends() {
+            newest = newest.max((last, id));
+        }
+        newest
+    })
 }

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use solder_base::types::NodeId;
 use solder_client::rpc::{Condition, conditions};
 
-use crate::engine::{Departure, Engine};
-use crate::remedy::{self, Card, Responders, THIS_BOARD};
+use crate::engine::EngineHandle;
+use solder_engine::Departure;
+use solder_engine::remedy::{self, Card, Responders, THIS_BOARD};
 
 /// A board of the old cluster tries to connect every two seconds. If it cannot, `former_peers`
 /// finds it at least every nine seconds.
@@ -35,11 +36,11 @@ pub(super) struct SplitDetector {
 }
 
 impl SplitDetector {
-    pub(super) fn conditions(&self, engine: &Engine) -> Vec<Condition> {
+    pub(super) fn conditions(&self, engine: &EngineHandle) -> Vec<Condition> {
         let mut all = Vec::new();
 
         // Without a leader, `quorum_loss` reports the departure as the reason.
-        if engine.view().has_leader()
+        if engine.status().has_leader()
             && let Some(condition) = self.departure_condition(engine)
         {
             all.push(condition);
@@ -52,7 +53,7 @@ impl SplitDetector {
 
     /// Reports one former peer. A peer with a leader takes precedence, because it means that the
     /// cluster is split.
-    fn former_peer_condition(&self, engine: &Engine) -> Option<Condition> {
+    fn former_peer_condition(&self, engine: &EngineHandle) -> Option<Condition> {
         let (address, peer) = self.former_peers.iter().max_by_key(|(_, peer)| peer.has_leader)?;
         let fix = format!(
             "{} on each board of the old cluster. This message clears {} s after the last board \
@@ -93,7 +94,12 @@ impl SplitDetector {
     }
 
     /// Records that a member now belongs to another cluster. Only the first report is logged.
-    pub(super) fn record_departure(&mut self, engine: &Engine, id: NodeId, departure: Departure) {
+    pub(super) fn record_departure(
+        &mut self,
+        engine: &EngineHandle,
+        id: NodeId,
+        departure: Departure,
+    ) {
         let is_first = self.departed_member.is_none();
         self.departed_member = Some((id, departure));
 
@@ -106,7 +112,7 @@ impl SplitDetector {
     /// or if that board has gained a leader, because both clusters then accept writes.
     pub(super) fn record_former_peer(
         &mut self,
-        engine: &Engine,
+        engine: &EngineHandle,
         address: IpAddr,
         has_leader: bool,
     ) {
@@ -123,15 +129,15 @@ impl SplitDetector {
     }
 
     /// Reports that a member of this cluster was recovered or restored into a new one.
-    pub(super) fn departure_condition(&self, engine: &Engine) -> Option<Condition> {
+    pub(super) fn departure_condition(&self, engine: &EngineHandle) -> Option<Condition> {
         let (id, departure) = self.departed_member?;
         if !engine.membership().contains(id) {
             return None;
         }
 
-        let name = engine.view().display_name(id);
+        let name = engine.status().display_name(id);
         let rejoin = format!("{} on each board of this cluster", rejoin_at(engine, &name));
-        if !engine.view().has_leader() {
+        if !engine.status().has_leader() {
             let details = format!(
                 "no leader: this cluster was replaced. {name} was {departure}, and continues \
                  without this board"
@@ -154,9 +160,9 @@ impl SplitDetector {
 }
 
 /// How a board of the old cluster moves to the new cluster on the board `name`.
-fn rejoin_at(engine: &Engine, name: &str) -> String {
+fn rejoin_at(engine: &EngineHandle, name: &str) -> String {
     let has_invitations = engine.member_table().uses_board_keys()
-        || (engine.view().is_alone() && engine.options().membership.peer_network.is_some());
+        || (engine.status().is_alone() && engine.options().membership.peer_network.is_some());
     remedy::choose(Card::Member, None, Responders::Successor(name))
         .with_invitations(has_invitations)
         .advice(engine.options().setup())

@@ -12,7 +12,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::TIMEOUTS_TOO_SHORT;
 use solder_raft::Notice;
 
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 /// The longest election timeout to suggest, which is that of the slowest board's profile. Replacing
 /// a dead leader takes up to twice as long. A longer gap is an outage, and deserves an election.
@@ -56,12 +56,12 @@ impl TimeoutAdvisor {
     }
 
     /// Records the gap that a notice reports, and logs advice if it is due.
-    pub(super) fn handle_notice(&mut self, engine: &Engine, notice: &Notice) {
+    pub(super) fn handle_notice(&mut self, engine: &EngineHandle, notice: &Notice) {
         let Notice::LeaderWasSilent { silent_ticks } = *notice else { return };
         let now = Instant::now();
         self.record_gap(engine.timing().heartbeat.saturating_mul(silent_ticks), now);
 
-        if engine.view().is_leader()
+        if engine.status().is_leader
             && let Some(advice) = self.condition(engine)
             && self.log_limit.try_acquire(now).is_some()
         {
@@ -69,7 +69,7 @@ impl TimeoutAdvisor {
         }
     }
 
-    pub(super) fn condition(&self, engine: &Engine) -> Option<Condition> {
+    pub(super) fn condition(&self, engine: &EngineHandle) -> Option<Condition> {
         self.suggest(engine.timing().election, Instant::now())
     }
 

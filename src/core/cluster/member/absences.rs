@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use solder_base::signal::within;
 use solder_base::types::{Index, NodeId};
+use solder_raft::Node;
 
 use super::Member;
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 use crate::health::LivenessTimes;
 
 /// The request is `null`, and the response is an `AbsenceList`.
@@ -38,13 +39,16 @@ pub(super) struct Absences {
 
 impl Absences {
     /// Brings the leader's own list up to date. Called at each tick.
-    pub(super) fn observe(&self, engine: &Engine, now: Instant) {
-        if !engine.view().is_leader() {
+    pub(super) fn observe(&self, engine: &EngineHandle, now: Instant) {
+        if !engine.status().is_leader {
             return;
         }
 
         self.begin_update(engine, now);
-        let node = engine.raft();
+        engine.read_raft(|node| self.update_members(node, now));
+    }
+
+    fn update_members(&self, node: &Node, now: Instant) {
         let mut members = self.members.borrow_mut();
         members.retain(|&id, absence| {
             let is_behind = node.progress_of(id).is_some_and(|peer| peer.matched < absence.missed);
@@ -61,7 +65,7 @@ impl Absences {
     }
 
     /// Discards an old list, because its members may have come and gone again since.
-    fn begin_update(&self, engine: &Engine, now: Instant) {
+    fn begin_update(&self, engine: &EngineHandle, now: Instant) {
         let grace = LivenessTimes::new(engine.timing().election).grace;
         if self.updated_at.replace(Some(now)).is_some_and(|at| now > at + grace) {
             self.members.take();
@@ -74,7 +78,7 @@ impl Absences {
     }
 
     /// Takes the leader's list. A new leader counts from its election, so an earlier time stays.
-    fn replace(&self, engine: &Engine, list: AbsenceList, now: Instant) {
+    fn replace(&self, engine: &EngineHandle, list: AbsenceList, now: Instant) {
         self.begin_update(engine, now);
         let previous = self.members.take();
         for (id, absent_ms) in list {
@@ -92,7 +96,7 @@ impl Member {
         let absences = Rc::clone(&self.modules.absences);
         self.board_calls().serve_topic(TOPIC, move |()| {
             absences.observe(&engine, Instant::now());
-            ready(engine.view().is_leader().then(|| absences.to_list()))
+            ready(engine.status().is_leader.then(|| absences.to_list()))
         });
     }
 
@@ -110,7 +114,7 @@ impl Member {
     /// Asks the leader which members are absent. Returns false if it has not responded.
     pub(super) async fn refresh_absences(&self) -> bool {
         let absences = &self.modules.absences;
-        let Some(leader) = self.engine.view().leader() else { return false };
+        let Some(leader) = self.engine.status().leader else { return false };
         if leader == self.id() {
             absences.observe(&self.engine, Instant::now());
             return true;

@@ -25,7 +25,7 @@ use solder_replica::{PeerRequest, PeerResponse};
 
 use super::compactor::{Compactor, Sample};
 use crate::board::record::COMPACTION;
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 #[derive(Deserialize, Serialize)]
 struct SavedSamples {
@@ -35,13 +35,13 @@ struct SavedSamples {
     samples: Vec<Sample>,
 }
 
-fn store_id(engine: &Engine) -> String {
+fn store_id(engine: &EngineHandle) -> String {
     let identity = engine.identity();
     format!("{}-{:x}", identity.cluster, identity.incarnation)
 }
 
 /// Returns no samples if the file is lost or belongs to another store.
-async fn load_samples(engine: &Engine) -> Vec<Sample> {
+async fn load_samples(engine: &EngineHandle) -> Vec<Sample> {
     let file = COMPACTION.file(&engine.options().data_dir);
     match unblock(move || file.load_toml::<SavedSamples>()).await {
         Ok(Some(saved)) if saved.store == store_id(engine) => saved.samples,
@@ -49,7 +49,7 @@ async fn load_samples(engine: &Engine) -> Vec<Sample> {
     }
 }
 
-async fn save_samples(engine: &Engine, samples: Vec<Sample>) {
+async fn save_samples(engine: &EngineHandle, samples: Vec<Sample>) {
     let file = COMPACTION.file(&engine.options().data_dir);
     let saved = SavedSamples { store: store_id(engine), samples };
     if let Err(error) = unblock(move || file.store_toml(&saved)).await {
@@ -58,7 +58,7 @@ async fn save_samples(engine: &Engine, samples: Vec<Sample>) {
 }
 
 /// Compacts the store according to this member's setting. Never returns.
-pub(super) async fn run(engine: &Engine) {
+pub(super) async fn run(engine: &EngineHandle) {
     let setting = engine.options().storage.auto_compaction;
     let Some(mut compactor) = setting.and_then(Compactor::new) else {
         return pending().await;
@@ -70,7 +70,8 @@ pub(super) async fn run(engine: &Engine) {
     let started = Instant::now();
     loop {
         let uptime = started.elapsed();
-        let due = compactor.tick(uptime, engine.view().revision(), engine.view().storage.compacted);
+        let due =
+            compactor.tick(uptime, engine.status().data.revision, engine.status().data.compacted);
 
         if let Some(samples) = compactor.take_unsaved() {
             save_samples(engine, samples).await;
@@ -87,7 +88,7 @@ pub(super) async fn run(engine: &Engine) {
 }
 
 /// Returns whether the store is now compacted at `revision`.
-pub(super) async fn try_compact(engine: &Engine, revision: Revision) -> bool {
+pub(super) async fn try_compact(engine: &EngineHandle, revision: Revision) -> bool {
     if !is_responsible(engine).await {
         return false;
     }
@@ -103,8 +104,8 @@ pub(super) async fn try_compact(engine: &Engine, revision: Revision) -> bool {
 }
 
 /// Returns whether this member's setting applies: it is the leader, or the leader has no setting.
-async fn is_responsible(engine: &Engine) -> bool {
-    let Some(leader) = engine.view().leader() else { return false };
+async fn is_responsible(engine: &EngineHandle) -> bool {
+    let Some(leader) = engine.status().leader else { return false };
     if leader == engine.id() {
         return true;
     }

@@ -30,7 +30,7 @@ use solder_base::types::NodeId;
 use solder_replica::{BoardCallError, PeerRequest, PeerResponse};
 
 use super::{Member, previous_version};
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 /// How often a waiting request checks its connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -127,7 +127,7 @@ impl BoardCallHandle<'_> {
             let response =
                 async { Some(engine.peer_calls().call_without_timeout(leader, request).await) };
             let replaced =
-                returning(engine.wait_until(|| engine.view().leader() != Some(leader)), None);
+                returning(engine.wait_until(|| engine.status().leader != Some(leader)), None);
 
             match within(remaining(), or(response, replaced)).await {
                 Some(Some(PeerResponse::BoardCall(result))) => return result,
@@ -191,21 +191,21 @@ fn request(target: NodeId, body: String, timeout: Duration) -> PeerRequest {
 }
 
 /// Returns the leader if it should forward requests to `target`.
-fn forwarder(engine: &Engine, target: NodeId) -> Option<NodeId> {
+fn forwarder(engine: &EngineHandle, target: NodeId) -> Option<NodeId> {
     if target == engine.id() || engine.connections.is_reachable(target) {
         return None;
     }
-    engine.view().leader().filter(|&leader| leader != engine.id() && leader != target)
+    engine.status().leader.filter(|&leader| leader != engine.id() && leader != target)
 }
 
 /// Waits until the connection to `target` has been down or unresponsive for too long. That
 /// may have begun before the request, if this board keeps the connection open.
-async fn wait_unreachable(engine: &Engine, target: NodeId) -> BoardCallError {
+async fn wait_unreachable(engine: &EngineHandle, target: NodeId) -> BoardCallError {
     let started = Instant::now();
     loop {
         Timer::after(CHECK_INTERVAL).await;
-        if engine.view().has_storage_failed() {
-            let reason = format!("from {}, whose storage has failed", engine.view().name());
+        if engine.status().storage.has_failed {
+            let reason = format!("from {}, whose storage has failed", engine.status().name());
             return BoardCallError::Unreachable(reason);
         }
         let Some(link) = engine.connections.links().into_iter().find(|link| link.id == target)
@@ -216,7 +216,7 @@ async fn wait_unreachable(engine: &Engine, target: NodeId) -> BoardCallError {
 
         let tried_for = link.tried_for.unwrap_or(disconnected_for.min(started.elapsed()));
         if tried_for >= engine.timing().calls().connect {
-            return BoardCallError::Unreachable(engine.view().describe_unreachable(&link));
+            return BoardCallError::Unreachable(engine.status().describe_unreachable(&link));
         }
     }
 }

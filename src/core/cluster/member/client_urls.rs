@@ -10,6 +10,7 @@ use std::time::Duration;
 use solder_base::input::Url;
 use solder_base::signal::within;
 use solder_base::system::is_own_address;
+use solder_engine::Control;
 
 use super::Member;
 use crate::board::addresses::{distinct, primary_address, primary_ipv4};
@@ -97,7 +98,7 @@ fn configured_urls(options: &Options, has_client_tokens: bool) -> Vec<String> {
 pub(super) fn initialize(member: &Member) {
     let configured = configured_urls(member.engine.options(), member.auth().has_client_tokens());
     let published = member.engine.member_row(member.id()).unwrap_or_default().client_urls;
-    member.engine.policies_mut().publisher.init_client_urls(initial_urls(&configured, &published));
+    member.engine.control(Control::InitClientUrls(initial_urls(&configured, &published)));
 }
 
 /// A background task that republishes this board's client URLs whenever its address changes.
@@ -117,14 +118,14 @@ pub(super) async fn publish(member: &Member) {
 
         let has_wildcard = configured.iter().any(|url| parse_wildcard(url).is_some());
         if !has_wildcard {
-            member.engine.policies_mut().publisher.set_client_urls(configured);
+            member.engine.control(Control::SetClientUrls(configured));
             member.auth().wait_client_tokens(!has_client_tokens).await;
             continue;
         }
 
         if is_reconfigured {
             // The URLs to publish have changed, although the address has not.
-            member.engine.policies_mut().publisher.set_client_urls(client_urls(&configured));
+            member.engine.control(Control::SetClientUrls(client_urls(&configured)));
         }
 
         // Require the same address in two consecutive checks, so that a briefly unplugged cable is
@@ -132,7 +133,7 @@ pub(super) async fn publish(member: &Member) {
         let address = member.membership().own_address();
         if address.is_some() && address == last_address {
             let urls = resolve_wildcards(&configured, address, primary_ipv4());
-            member.engine.policies_mut().publisher.set_client_urls(urls);
+            member.engine.control(Control::SetClientUrls(urls));
         }
         last_address = address;
 

@@ -12,6 +12,7 @@ use solder_base::types::{
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
+use solder_engine::Engine;
 use solder_mvcc::store::{CheckSource, RecordRef, RevRecord};
 
 use super::{
@@ -69,7 +70,7 @@ impl Cluster {
 
     /// A counter that increases each time this member starts.
     pub fn start_number(&self) -> u64 {
-        self.member.engine.start_number
+        self.member.engine.start_number()
     }
 
     /// The random ID of this member's data directory.
@@ -85,11 +86,11 @@ impl Cluster {
 
     /// Returns whether this is the first start of a member that has joined an existing cluster.
     pub fn has_just_joined(&self) -> bool {
-        self.start_number() == 1 && self.member.engine.policies().publisher.founding_stamp_s() == 0
+        self.start_number() == 1 && self.member.engine.founding_stamp_s() == 0
     }
 
     pub fn applied_index(&self) -> u64 {
-        self.member.engine.view().applied_index().0
+        self.member.engine.status().storage.applied.0
     }
 
     /// Returns whether the entry at `index`, which this member has once applied, was missing when
@@ -98,8 +99,8 @@ impl Cluster {
     pub fn has_lost_entry(&self, index: u64) -> bool {
         let engine = &self.member.engine;
         let is_sole_voter = engine.membership().voters.iter().eq([&engine.id()]);
-        let is_new = index >= engine.view().storage.progress.replay_until.0;
-        is_sole_voter && !engine.view().has_storage_failed() && is_new
+        let is_new = index >= engine.status().storage.replay_until.0;
+        is_sole_voter && !engine.status().storage.has_failed && is_new
     }
 
     /// Returns whether this member's storage has damage that is not repaired yet.
@@ -129,12 +130,12 @@ impl Cluster {
         let engine = &self.member.engine;
         let is_listed =
             || engine.member_table().row(engine.id()).is_some_and(|row| row.has_served());
-        if is_listed() || engine.view().is_alone() {
+        if is_listed() || engine.status().is_alone() {
             return;
         }
 
         // The engine would propose this only at its next tick, which also retries after a failure.
-        let update = engine.policies().publisher.next_member_update(&engine.view());
+        let update = engine.read(Engine::next_member_update);
         if let Some(update) = update {
             let _ = engine.propose(&update).await;
         }
@@ -222,7 +223,7 @@ impl Cluster {
     /// (`had_leader` is false).
     pub async fn wait_leader_changed(&self, had_leader: bool) {
         let engine = &self.member.engine;
-        engine.wait_until(|| engine.view().has_leader() != had_leader).await;
+        engine.wait_until(|| engine.status().has_leader() != had_leader).await;
     }
 
     /// Returns whether this member receives and applies the cluster's changes. Knowing a leader is
@@ -232,7 +233,7 @@ impl Cluster {
     }
 
     pub fn is_disk_hung(&self) -> bool {
-        self.member.engine.policies().hung_disk.since().is_some()
+        self.member.engine.status().storage.hung_since.is_some()
     }
 
     pub fn has_storage_failed(&self) -> bool {
@@ -286,7 +287,7 @@ impl Cluster {
 
     /// Returns whether another member has different committed entries.
     pub fn has_history_conflict(&self) -> bool {
-        self.member.engine.policies().conflicts.has_history_conflict(&self.member.engine.view())
+        self.member.engine.read(Engine::has_history_conflict)
     }
 
     /// Waits until `has_history_conflict` differs from `known`.
@@ -296,7 +297,7 @@ impl Cluster {
 
     /// The most severe alarm that this member has applied.
     pub fn alarm(&self) -> Option<AlarmKind> {
-        self.member.engine.policies().alarms.worst()
+        self.member.engine.read(Engine::worst_alarm)
     }
 
     /// Waits until `alarm` differs from `known`.
@@ -326,7 +327,7 @@ impl Cluster {
 
     /// The newest revision that this member has applied.
     pub fn revision(&self) -> Revision {
-        self.member.engine.view().revision()
+        self.member.engine.status().data.revision
     }
 
     pub async fn scan(

@@ -1,5 +1,5 @@
 //! The background work during a conflict: it saves the conflict for the next start, and collects
-//! the [`ClientWrites`] of each copy for the advice in `health::conflict`.
+//! the `ClientWrites` of each copy for the advice in `health::conflict`.
 //!
 //! ```text
 //!   topic "writes":  ()  -->  the receiver's revision and ClientWrites, once it has listed them
@@ -11,12 +11,14 @@ use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::blocking::unblock;
 use solder_base::signal::join_all;
-use solder_base::types::{Error, NodeId, Revision};
+use solder_base::types::{Error, NodeId};
+use solder_engine::Engine;
 use solder_mvcc::store::SliceLimits;
 
 use super::Member;
-use crate::board::client_writes::{ClientWrites, WriteCollector};
+use crate::board::client_writes::WriteCollector;
 use crate::board::record::CONFLICTS;
+use crate::health::listings::Listing;
 
 const TOPIC: &str = "writes";
 
@@ -25,14 +27,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Other reads wait for at most one slice.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
 
-type Listing = Option<(Revision, ClientWrites)>;
-
 impl Member {
     pub(super) fn serve_client_writes(&self) {
-        let engine = self.engine.clone();
+        let (engine, health) = (self.engine.clone(), self.modules.health.clone());
         self.board_calls().serve_topic(TOPIC, move |(): ()| {
-            let listing: Listing =
-                engine.with_policies(|policies, view| policies.conflicts.request_own_writes(view));
+            let listing = health.listings.borrow_mut().request_own(&engine);
             async move { Some(listing) }
         });
     }
@@ -43,7 +42,7 @@ impl Member {
 
     async fn save_conflicts(&self) {
         let engine = &self.engine;
-        let lasting = || engine.policies().conflicts.lasting(&engine.view());
+        let lasting = || engine.read(Engine::lasting_conflicts);
         let mut saved = lasting();
         loop {
             engine.wait_on_ticks(|| lasting() != saved).await;
@@ -62,12 +61,11 @@ impl Member {
 
     async fn collect_client_writes(&self) {
         let engine = &self.engine;
-        let unlisted = || engine.policies().conflicts.unlisted_copies(&engine.view());
+        let unlisted = || self.health().listings.borrow().missing(engine);
         loop {
             engine.wait_on_ticks(|| !unlisted().is_empty()).await;
 
-            let hides_keys = self.auth().has_client_tokens();
-            engine.policies_mut().conflicts.set_hides_keys(hides_keys);
+            self.health().listings.borrow_mut().hides_keys = self.auth().has_client_tokens();
 
             join_all(unlisted().into_iter().map(|id| self.list_copy(id))).await;
             Timer::after(RETRY_DELAY).await;
@@ -80,20 +78,19 @@ impl Member {
             self.list_own_writes().await.ok().flatten()
         } else {
             let timeout = self.engine.timing().request_timeout;
-            self.board_calls().call_topic::<Listing>(id, TOPIC, (), timeout).await.ok().flatten()
+            self.board_calls().call_topic(id, TOPIC, (), timeout).await.ok().flatten()
         };
 
-        if let Some((revision, writes)) = listing {
-            self.engine.with_policies(|policies, view| {
-                policies.conflicts.record_writes(view, id, revision, writes)
-            });
+        if let Some(listing) = listing {
+            self.health().listings.borrow_mut().record(&self.engine, id, listing);
         }
     }
 
-    async fn list_own_writes(&self) -> Result<Listing, Error> {
+    async fn list_own_writes(&self) -> Result<Option<Listing>, Error> {
         let engine = &self.engine;
-        let Some(revision) = engine.view().recoverable_revision() else { return Ok(None) };
-        let unapplied = engine.raft().entries_after(engine.view().applied_index());
+        let Some(revision) = engine.read(Engine::recoverable_revision) else { return Ok(None) };
+        let applied = engine.status().storage.applied;
+        let unapplied = engine.read_raft(|raft| raft.entries_after(applied));
         let auth_revision = engine.member_table().users.revision;
         let mut collector =
             WriteCollector::new(engine.options().recovery.device_keys, auth_revision);

@@ -6,15 +6,16 @@ use std::rc::{Rc, Weak};
 use solder_base::types::reserved::{ACCESS_PREFIX, INVITATION_PREFIX};
 use solder_base::types::{Error, KeyRange, hex};
 use solder_peer::{CredentialSource, LocalBoxFuture, StoredCredentials};
+use solder_raft::Node;
 
 use super::Member;
 use crate::certificates::Certificates;
-use crate::engine::Engine;
-use crate::threads::store_thread::StoreThread;
+use crate::engine::EngineHandle;
+use solder_engine::storage::store_worker::StoreWorker;
 
 /// The references are weak, because the engine owns the transport, which owns this.
 struct LocalCredentials {
-    engine: Weak<Engine>,
+    engine: Weak<EngineHandle>,
     certificates: Weak<Certificates>,
 }
 
@@ -40,15 +41,17 @@ impl CredentialSource for LocalCredentials {
     }
 }
 
-async fn read(engine: &Rc<Engine>) -> Result<StoredCredentials, Error> {
+async fn read(engine: &Rc<EngineHandle>) -> Result<StoredCredentials, Error> {
     // A damaged store can hide a revocation.
     engine.check_intact()?;
-    let last = engine.raft().last().index;
+    let last = engine.read_raft(Node::last).index;
     engine
-        .wait_with_timeout(engine.timing().calls().quorum, || engine.view().applied_index() >= last)
+        .wait_with_timeout(engine.timing().calls().quorum, || {
+            engine.status().storage.applied >= last
+        })
         .await;
 
-    let read_state = move |thread: &mut StoreThread| {
+    let read_state = move |thread: &mut StoreWorker| {
         let store = thread.store();
         Ok(StoredCredentials {
             applied: store.applied(),

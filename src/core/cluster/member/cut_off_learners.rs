@@ -16,11 +16,11 @@ use async_io::Timer;
 use serde_json::json;
 use solder_base::signal::within;
 use solder_base::types::{NodeId, scaled_timeout};
+use solder_engine::Control;
 use solder_replica::{PeerRequest, PeerResponse};
 
 use super::Member;
-use crate::engine::Engine;
-use crate::engine::policy::links::handover::can_lead;
+use crate::engine::EngineHandle;
 
 const TOPIC: &str = "links";
 
@@ -50,7 +50,7 @@ impl Member {
             if let Some(Hub { voter, learner }) = found
                 && found == previous
             {
-                self.engine.hand_over_for_learner(voter, learner);
+                self.engine.control(Control::HandOverForLearner { to: voter, learner: learner });
             }
             previous = found;
         }
@@ -58,15 +58,15 @@ impl Member {
 
     async fn find_hub(&self) -> Option<Hub> {
         let engine = &self.engine;
-        if !engine.view().is_leader() {
+        if !engine.status().is_leader {
             return None;
         }
 
         let connected = connected_peers(engine);
         let is_missing = |id: &NodeId| {
-            engine.view().is_learner(*id)
+            engine.status().is_learner(*id)
                 && !connected.contains(id)
-                && !engine.raft().is_responsive(*id)
+                && !engine.read_raft(|raft| raft.is_responsive(*id))
         };
         if !engine.membership().members().any(|id| is_missing(&id)) {
             return None;
@@ -74,8 +74,8 @@ impl Member {
 
         let timeout = engine.timing().calls().board_call;
         let voters =
-            Vec::from_iter(connected.iter().copied().filter(|id| engine.view().is_voter(*id)));
-        let is_eligible = |id: &&NodeId| can_lead(&engine.view(), &engine.policies().alarms, **id);
+            Vec::from_iter(connected.iter().copied().filter(|id| engine.status().is_voter(*id)));
+        let is_eligible = |id: &&NodeId| engine.read(|engine| engine.can_lead(**id));
         for &voter in voters.iter().filter(is_eligible) {
             let response = self.board_calls().call_topic(voter, TOPIC, (), timeout).await;
             let links: Vec<NodeId> = response.unwrap_or_default();
@@ -94,7 +94,7 @@ impl Member {
 
 /// Has the voter forward a request, because a board that has lost power may still look connected.
 pub(super) async fn responds_through(
-    engine: &Engine,
+    engine: &EngineHandle,
     voter: NodeId,
     target: NodeId,
     timeout: Duration,
@@ -110,7 +110,7 @@ pub(super) async fn responds_through(
 }
 
 /// The members that are connected to this member, and respond.
-fn connected_peers(engine: &Engine) -> Vec<NodeId> {
+fn connected_peers(engine: &EngineHandle) -> Vec<NodeId> {
     let links = engine.connections.links();
     links.iter().filter(|link| link.disconnected_for.is_none()).map(|link| link.id).collect()
 }

@@ -12,7 +12,7 @@ use solder_base::types::{
 use solder_mvcc::store::RangeCursor;
 
 use super::{Member, RangeReader};
-use crate::threads::store_thread::StoreThread;
+use solder_engine::storage::store_worker::StoreWorker;
 
 impl Member {
     /// All hidden leases.
@@ -35,10 +35,10 @@ impl Member {
         &self,
         leases: Vec<LeaseId>,
     ) -> Result<BTreeSet<LeaseId>, Error> {
-        let check = move |store_thread: &mut StoreThread| {
+        let check = move |store_worker: &mut StoreWorker| {
             let mut private = BTreeSet::new();
             for id in leases {
-                if store_thread.store().is_private_lease(id)? {
+                if store_worker.store().is_private_lease(id)? {
                     private.insert(id);
                 }
             }

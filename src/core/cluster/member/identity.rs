@@ -1,12 +1,13 @@
 //! This member's identity: its id, name and role.
 
 use solder_base::types::NodeId;
+use solder_engine::Engine;
 
 use super::Member;
 
 impl Member {
     pub fn name(&self) -> String {
-        self.engine.view().name()
+        self.engine.status().name()
     }
 
     /// This board's name and client URLs, both as configured and as published.
@@ -16,7 +17,7 @@ impl Member {
         let mut all = vec![self.name(), published.name];
         all.extend(published.client_urls);
         all.extend_from_slice(&self.engine.options().client_urls);
-        all.extend_from_slice(self.engine.policies().publisher.client_urls());
+        all.extend(self.engine.read(Engine::client_urls));
         all
     }
 
@@ -27,7 +28,7 @@ impl Member {
 
     /// Returns whether this member is a learner.
     pub fn is_learner(&self) -> bool {
-        self.engine.view().is_learner(self.engine.id())
+        self.engine.status().is_learner(self.engine.id())
     }
 
     /// Returns whether this member is a learner that rejects client requests, as etcd's learners

@@ -14,7 +14,7 @@ use solder_mvcc::store::{RangeCursor, RangeSlice, RevRecord};
 use super::{Applied, Member, RangeReader, WatchStream};
 use crate::engine::requests::range::{range_at, record_at, small_ranges_at};
 use crate::engine::requests::serializable_txn::serializable_txn;
-use crate::threads::store_thread::StoreThread;
+use solder_engine::storage::store_worker::StoreWorker;
 
 /// How often to check whether compacted history is removed.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -35,18 +35,18 @@ pub struct Header {
 
 impl Member {
     pub fn header(&self) -> Header {
-        let view = self.engine.view();
+        let status = self.engine.status();
         Header {
-            cluster: view.identity.cluster,
-            member: view.id(),
-            revision: view.revision(),
-            term: view.node().term(),
+            cluster: self.engine.identity().cluster,
+            member: status.id(),
+            revision: status.data.revision,
+            term: status.term,
         }
     }
 
     /// How long ago a revision was created, or `None` if this member did not observe it.
     pub fn revision_age(&self, revision: Revision) -> Option<Duration> {
-        self.engine.with_policies(|policies, view| policies.revision_times.age(view, revision))
+        self.engine.revision_age(revision)
     }
 
     /// Proposes a command with this handle's authority.
@@ -60,7 +60,7 @@ impl Member {
     /// Changes users or roles.
     pub async fn change_users(&self, change: AuthChange) -> Result<(), Error> {
         let command = Command::Auth(change);
-        let is_supported = || self.engine.view().is_supported_by_all(&command);
+        let is_supported = || self.engine.status().is_supported_by_all(&command);
         self.engine.wait_with_timeout(LEVEL_TIMEOUT, is_supported).await;
 
         self.propose_as_client(&command).await?;
@@ -123,7 +123,7 @@ impl Member {
         }
 
         self.engine.flush();
-        let is_removed = move |thread: &mut StoreThread| Ok(thread.store().is_gc_done(revision));
+        let is_removed = move |thread: &mut StoreWorker| Ok(thread.store().is_gc_done(revision));
         while !self.engine.query(is_removed).await? {
             Timer::after(REMOVAL_POLL_INTERVAL).await;
         }

@@ -86,7 +86,7 @@ impl LeaseHandle<'_> {
 
         // The leader reads the keys from its own store. Any other member first waits until it is up
         // to date.
-        let serializable = self.member.engine.view().is_leader();
+        let serializable = self.member.engine.status().is_leader;
         let keys = if with_keys { self.read_keys(id, serializable).await? } else { Vec::new() };
         Ok(Some(TimeToLive { ttl_s, granted_ttl_s, keys }))
     }
@@ -141,8 +141,8 @@ impl LeaseHandle<'_> {
         }
 
         let mut moved = mem::take(cursor);
-        let query = self.member.engine.query(move |store_thread| {
-            let page = moved.next_page(store_thread.store())?;
+        let query = self.member.engine.query(move |store_worker| {
+            let page = moved.next_page(store_worker.store())?;
             Ok((moved, page))
         });
 

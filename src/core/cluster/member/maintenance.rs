@@ -7,12 +7,13 @@ use solder_base::signal::within;
 use solder_base::types::{
     AlarmKind, AlarmRequest, Bytes, Command, Error, NodeId, Outcome, Revision, Term,
 };
+use solder_engine::Engine;
 use solder_mvcc::store::RevisionHash;
 use solder_replica::snapshot::{self, SnapshotCursor, SnapshotScope};
 
 use super::{DefragmentError, Member};
-use crate::engine::Engine;
-use crate::threads::pins::HistoryPin;
+use crate::engine::EngineHandle;
+use solder_engine::storage::pins::HistoryPin;
 
 /// The size of a snapshot chunk. Each chunk costs a round trip to the store thread.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -49,7 +50,7 @@ impl MaintenanceHandle<'_> {
     /// The current rows of the store's `members` table.
     pub(crate) async fn member_rows(self) -> Result<Vec<(NodeId, Bytes)>, Error> {
         self.member.read_barrier().await?;
-        self.member.engine.query(|store_thread| Ok(store_thread.store().members()?)).await
+        self.member.engine.query(|store_worker| Ok(store_worker.store().members()?)).await
     }
 
     /// The hash of all keys at `revision`, or at the current revision if it is 0.
@@ -66,9 +67,9 @@ impl MaintenanceHandle<'_> {
     /// Starts a snapshot of the current store, to be read in chunks. Include keys that are hidden
     /// from clients only after `verify_ca_proof` has returned true.
     pub async fn snapshot(self, content: SnapshotScope) -> Result<SnapshotReader, Error> {
-        let begin = self.member.engine.query(move |store_thread| {
-            let cursor = SnapshotCursor::begin(store_thread.store(), content)?;
-            let pin = store_thread.pin(cursor.pinned());
+        let begin = self.member.engine.query(move |store_worker| {
+            let cursor = SnapshotCursor::begin(store_worker.store(), content)?;
+            let pin = store_worker.pin(cursor.pinned());
             Ok(PinnedCursor { cursor, pin })
         });
 
@@ -87,17 +88,17 @@ impl MaintenanceHandle<'_> {
 
     pub async fn alarms(self) -> Result<Vec<(NodeId, AlarmKind)>, Error> {
         self.member.read_barrier().await?;
-        Ok(self.member.engine.policies().alarms.active(&self.member.engine.view()))
+        Ok(self.member.engine.read(Engine::alarms))
     }
 
     /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this
     /// member is the leader.
     pub async fn transfer_leadership(self, to: NodeId) -> Result<(), Error> {
         let engine = &self.member.engine;
-        if !engine.view().is_leader() {
+        if !engine.status().is_leader {
             return Err(Error::NotLeader);
         }
-        if !engine.view().is_voter(to) {
+        if !engine.status().is_voter(to) {
             return Err(Error::BadLeaderTransferee);
         }
         if to == engine.id() {
@@ -109,14 +110,14 @@ impl MaintenanceHandle<'_> {
         // The transfer ends after one election timeout. Another election may follow, which any
         // member can win.
         let timeout = 2 * engine.timing().election;
-        let elected = engine.wait_until(|| engine.view().leader() == Some(to));
+        let elected = engine.wait_until(|| engine.status().leader == Some(to));
         within(timeout, elected).await.ok_or(Error::TransferTimeout)
     }
 
     pub fn status(self) -> Status {
         let engine = &self.member.engine;
-        let node = engine.raft();
-        let metrics = engine.metrics();
+        let status = engine.status();
+        let metrics = engine.read(Engine::metrics);
 
         // Changes reach the database file minutes later, but count against the quota immediately.
         let db_in_use_bytes = metrics.db_used_bytes + metrics.pending_bytes;
@@ -125,19 +126,19 @@ impl MaintenanceHandle<'_> {
             db_size_bytes: metrics.db_file_bytes.max(db_in_use_bytes),
             db_in_use_bytes,
             quota_bytes: metrics.quota_bytes,
-            leader: node.leader(),
-            raft_index: node.commit().0,
-            applied_index: engine.view().applied_index().0,
-            term: node.term(),
+            leader: status.leader,
+            raft_index: metrics.proposals_committed,
+            applied_index: status.storage.applied.0,
+            term: status.term,
             is_learner: self.member.is_learner(),
-            alarms: engine.policies().alarms.active(&engine.view()),
+            alarms: engine.read(Engine::alarms),
         }
     }
 }
 
 /// A snapshot that is being read.
 pub struct SnapshotReader {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     /// `None` after an error, or if a `next` future was dropped.
     position: Option<PinnedCursor>,
 }
@@ -172,9 +173,9 @@ impl SnapshotReader {
 
     async fn read_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let PinnedCursor { mut cursor, pin } = self.position.take().ok_or(Error::Timeout)?;
-        let read = self.engine.scan(move |store_thread| {
-            store_thread.touch(&pin)?;
-            let chunk = snapshot::next_chunk(store_thread.store(), &mut cursor, CHUNK_BYTES)?;
+        let read = self.engine.scan(move |store_worker| {
+            store_worker.touch(&pin)?;
+            let chunk = snapshot::next_chunk(store_worker.store(), &mut cursor, CHUNK_BYTES)?;
             Ok((chunk, PinnedCursor { cursor, pin }))
         });
 

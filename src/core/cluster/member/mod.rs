@@ -10,6 +10,7 @@
 mod absences;
 mod auto_compaction;
 mod board_calls;
+mod calls;
 mod client_urls;
 mod cluster;
 mod compactor;
@@ -17,7 +18,6 @@ mod comparisons;
 mod conflicts;
 mod credential_source;
 mod cut_off_learners;
-mod full_map;
 mod hidden_compares;
 mod hidden_keys;
 mod hidden_leases;
@@ -60,24 +60,25 @@ pub use self::running::RunningMember;
 pub use self::voter_check::{CheckMode, VoterCheck};
 use crate::access::Access;
 use crate::certificates::Certificates;
-use crate::engine::Engine;
-pub use crate::engine::member_table::MemberInfo;
+use crate::engine::EngineHandle;
 pub use crate::engine::opened::OpenedMember;
 pub use crate::engine::requests::proposals::Authority;
-pub use crate::engine::{
-    Applied, DiskLatency, FatalError, MemberMetrics, PING_INTERVAL, RangeReader, SharedEvent,
-    Trace, Waiters, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
-};
+pub use crate::engine::{RangeReader, Trace, Waiters, WatchId, WatchRequest, WatchStream};
 use crate::health::Health;
 use crate::join::Joining;
 pub use crate::membership::{ClusterSettingsChange, MemberRole, MembershipHandle, is_peer_url};
-pub use crate::threads::defragment::DefragmentError;
 pub use crate::threads::liveness::Liveness;
+pub use solder_engine::MemberInfo;
+pub use solder_engine::storage::defragment::DefragmentError;
+pub use solder_engine::{
+    Applied, DiskLatency, FatalError, MemberMetrics, PING_INTERVAL, SharedEvent, WatchEvent,
+    WatchMessage, WatchUpdate,
+};
 
 /// A handle to a running member. It is cheap to clone and cannot leave the main thread.
 #[derive(Clone)]
 pub struct Member {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     modules: Rc<Modules>,
     /// On whose behalf this handle writes.
     authority: Cell<Authority>,
@@ -160,8 +161,8 @@ impl Member {
     /// Waits until this member can serve.
     pub async fn ready(&self) {
         while self.read_barrier().await.is_err() {
-            let view = || self.engine.view();
-            self.engine.wait_until(|| view().has_leader() && !view().is_repairing()).await;
+            let status = || self.engine.status();
+            self.engine.wait_until(|| status().has_leader() && !status().is_repairing()).await;
         }
     }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use solder_base::signal::{Job, finished};
 use solder_base::types::{Error, LeaseId};
+use solder_engine::Engine;
 
 use crate::member::Member;
 
@@ -113,7 +114,7 @@ async fn renew_or_grant(
         member.engine.leases().renew(held.id).await?.ok_or(Error::LeaseNotFound)?;
 
         // During an alarm, the keys could not be moved to another lease.
-        if held.ttl == ttl || member.engine.policies().alarms.worst().is_some() {
+        if held.ttl == ttl || member.engine.read(Engine::worst_alarm).is_some() {
             return Ok(held);
         }
     }

@@ -9,14 +9,14 @@ use std::future::pending;
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, Error, NodeId};
+use solder_engine::Engine;
 
 use super::auto_compaction::try_compact;
 use crate::board::options::QuotaRecovery;
-use crate::engine::Engine;
-use crate::engine::policy::quotas;
+use crate::engine::EngineHandle;
 
 /// Never returns.
-pub(super) async fn run(engine: &Engine) {
+pub(super) async fn run(engine: &EngineHandle) {
     let recovery = engine.options().storage.quota_recovery;
     if recovery == QuotaRecovery::Manual {
         return pending().await;
@@ -35,12 +35,12 @@ pub(super) async fn run(engine: &Engine) {
 
 /// Clears the alarm if the data fits soon. Otherwise compacts the history, if that is allowed.
 async fn try_recover(
-    engine: &Engine,
+    engine: &EngineHandle,
     member: NodeId,
     recovery: QuotaRecovery,
 ) -> Result<(), Error> {
     // The wait also lets reads and watchers get past the revision before it is compacted.
-    let revision = engine.view().revision();
+    let revision = engine.status().data.revision;
     let is_over = || is_well_below_quota_of(engine, member) || !has_alarm(engine, member);
     within(engine.timing().request_timeout, engine.wait_on_ticks(is_over)).await;
 
@@ -55,7 +55,7 @@ async fn try_recover(
         let request = AlarmRequest { action: AlarmAction::Deactivate, member, kind };
         engine.propose(&Command::Alarm(request)).await?;
     } else if recovery == QuotaRecovery::CompactAndDisarm
-        && revision > engine.view().storage.compacted
+        && revision > engine.status().data.compacted
         && try_compact(engine, revision).await
     {
         log::info!("compacted the history at revision {revision}, because the store is full");
@@ -64,15 +64,14 @@ async fn try_recover(
 }
 
 /// The member whose quota has caused the alarm, if this member votes.
-fn find_quota_alarm(engine: &Engine) -> Option<NodeId> {
-    let view = engine.view();
-    engine.policies().alarms.find_quota_alarm(&view).filter(|_| view.is_voter(view.id()))
+fn find_quota_alarm(engine: &EngineHandle) -> Option<NodeId> {
+    engine.read(Engine::find_quota_alarm).filter(|_| engine.status().is_voter(engine.id()))
 }
 
-fn has_alarm(engine: &Engine, member: NodeId) -> bool {
-    engine.policies().alarms.has_no_space_alarm(member)
+fn has_alarm(engine: &EngineHandle, member: NodeId) -> bool {
+    engine.read(|engine| engine.has_alarm(member, AlarmKind::NoSpace))
 }
 
-fn is_well_below_quota_of(engine: &Engine, member: NodeId) -> bool {
-    quotas::nearly_fills_quota_of(&engine.view(), member) == Some(false)
+fn is_well_below_quota_of(engine: &EngineHandle, member: NodeId) -> bool {
+    engine.read(|engine| engine.is_well_below_quota_of(member))
 }

@@ -22,9 +22,9 @@ use solder_base::types::{Error, LeaseId};
 
 use super::Member;
 use crate::clock;
-use crate::engine::Engine;
+use crate::clock::role_times::{RoleStamp, stamps, wait_for_stamps};
+use crate::engine::EngineHandle;
 use crate::engine::internal_keys::{delete_key, put};
-use crate::engine::role_times::{RoleStamp, stamps, wait_for_stamps};
 
 const FILE_NAME: &str = "role-times";
 
@@ -101,8 +101,8 @@ async fn apply_corrections(member: &Member, issued: &[RoleStamp]) -> Result<(), 
 /// Corrects `founded_s` in `member.toml`, if that is the wrong timestamp. It is copied to the
 /// founder's row only at the first invitation. That may be after a reboot, when it is too late to
 /// compute a correction.
-fn correct_founding_time(engine: &Engine, issued_s: u64, corrected_s: u64) {
-    let is_founding_time = engine.policies().publisher.founding_stamp_s() == issued_s;
+fn correct_founding_time(engine: &EngineHandle, issued_s: u64, corrected_s: u64) {
+    let is_founding_time = engine.founding_stamp_s() == issued_s;
     let saved_s = engine.identity().founded_s;
     if !is_founding_time || !clock::is_step(saved_s, corrected_s) {
         return;
@@ -129,7 +129,7 @@ async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(),
 
     let value = corrected_s.to_string().into_bytes();
     let mut ops = vec![put(correction_key(issued_s), value.into(), LeaseId::NONE)];
-    for &timestamp_s in engine.view().role_time_corrections.keys() {
+    for &timestamp_s in engine.status().role_time_corrections.keys() {
         if !in_use.contains(&timestamp_s) {
             ops.push(delete_key(&correction_key(timestamp_s)));
         }
@@ -143,7 +143,7 @@ async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(),
 }
 
 /// The timestamps in the rows of the current members.
-fn timestamps_in_use(engine: &Engine) -> Vec<u64> {
+fn timestamps_in_use(engine: &EngineHandle) -> Vec<u64> {
     let table = engine.member_table();
     engine.membership().members().filter_map(|id| table.row(id)).map(|row| row.since_s).collect()
 }

@@ -19,10 +19,10 @@ use super::{
 use crate::access::Access;
 use crate::board::options::AutoCompaction;
 use crate::certificates::Certificates;
-use crate::engine::requests::quotas::watch_quota;
-use crate::engine::{Engine, EngineEvent, FatalError};
+use crate::engine::EngineHandle;
 use crate::health::Health;
 use crate::join::Joining;
+use solder_engine::{EngineEvent, FatalError};
 
 impl OpenedMember {
     /// Starts the threads. The returned future runs the member and must be polled first whenever
@@ -41,12 +41,14 @@ impl OpenedMember {
         }
 
         let board_tls = self.board_tls.take();
-        let engine = Engine::start(self, peers);
+        let engine = EngineHandle::start(self, peers);
         let modules = Rc::new(Modules::start(&engine, board_tls));
         let member = Member { engine, modules, authority: Cell::new(Authority::Board) };
 
         // The first events carry the access tokens, on which the client URLs depend.
-        member.engine.deliver_events(|event| member.modules.handle_event(&member.engine, event));
+        member
+            .engine
+            .deliver_first_events(|event| member.modules.handle_event(&member.engine, event));
         client_urls::initialize(&member);
         member.serve_absences();
         member.serve_comparisons();
@@ -61,7 +63,7 @@ impl OpenedMember {
 }
 
 impl Modules {
-    fn start(engine: &Rc<Engine>, board_tls: Option<TlsIdentity>) -> Modules {
+    fn start(engine: &Rc<EngineHandle>, board_tls: Option<TlsIdentity>) -> Modules {
         let health = Rc::new(Health::new(engine.clone()));
         let certificates = Rc::new(Certificates::new(engine.clone(), health.clone(), board_tls));
         let joining = Joining::start(engine.clone(), health.clone(), certificates.clone());
@@ -77,7 +79,7 @@ impl Modules {
         }
     }
 
-    fn handle_event(&self, engine: &Engine, event: &EngineEvent) {
+    fn handle_event(&self, engine: &EngineHandle, event: &EngineEvent) {
         if let EngineEvent::Tick(now) = event {
             self.absences.observe(engine, *now);
         }
@@ -102,12 +104,8 @@ impl Member {
         self.engine
             .peer_calls()
             .serve(|from, request| self.handle_peer_request(from, request))
-            .or(self.engine.checks().compute_checksums())
-            .or(Box::pin(self.compare_data()))
+            .or(self.perform_calls())
             .or(Box::pin(self.handle_conflicts()))
-            .or(watch_quota(&self.engine))
-            .or(self.collect_limits())
-            .or(self.recover_from_full_map())
             .or(Box::pin(self.maintain_storage()))
             .or(self.health().check_currency())
             .or(self.health().watch_former_peers())

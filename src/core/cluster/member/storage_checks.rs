@@ -9,8 +9,8 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::FutureExt as _;
 use solder_base::blocking::unblock;
-use solder_base::signal::join_all;
-use solder_base::types::scaled_timeout;
+use solder_base::types::{AlarmKind, scaled_timeout};
+use solder_engine::Control;
 use solder_mvcc::store::CheckSource;
 
 use super::Member;
@@ -26,7 +26,6 @@ const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 impl Member {
     pub(super) async fn maintain_storage(&self) {
         self.check_storage()
-            .or(self.make_space_for_repair())
             .or(self.follow_repairs())
             .or(self.retry_failed_saves())
             .or(self.count_down_repair_warning())
@@ -60,37 +59,15 @@ impl Member {
         }
     }
 
-    /// Gives up the damaged database if its replacement does not fit, and others have the data.
-    async fn make_space_for_repair(&self) {
-        loop {
-            let is_blocked = || {
-                self.engine.view().is_repairing() && self.engine.policies().transfers.is_blocked()
-            };
-            self.engine.wait_on_ticks(is_blocked).await;
-            if self.are_most_other_voters_intact().await {
-                self.engine.checks().free_damaged_database();
-            }
-            Timer::after(RETRY_DELAY).await;
-        }
-    }
-
-    async fn are_most_other_voters_intact(&self) -> bool {
-        let mut others = self.engine.view().voters();
-        others.retain(|id| *id != self.id());
-
-        let reports = join_all(others.iter().map(|id| self.fetch_store_report(*id))).await;
-        let intact = reports.iter().flatten().filter(|report| !report.is_incomplete);
-        intact.count() > others.len() / 2
-    }
-
     /// Saves the repairs of small files, and clears this member's alarm once its store is replaced.
     async fn follow_repairs(&self) {
         loop {
             let repairs = self.engine.repairs().clone();
             let record = repairs.get();
-            let has_alarm = self.engine.policies().alarms.has_corrupt_alarm(self.id());
-            if record.clears_alarm && (has_alarm || self.engine.view().is_repairing()) {
-                self.engine.clear_own_corrupt_alarm();
+            let has_alarm =
+                self.engine.read(|engine| engine.has_alarm(self.id(), AlarmKind::Corrupt));
+            if record.clears_alarm && (has_alarm || self.engine.status().is_repairing()) {
+                self.engine.control(Control::ClearOwnCorruptAlarm);
                 Timer::after(RETRY_DELAY).await;
                 continue;
             }

@@ -18,6 +18,7 @@ use futures_lite::future::zip;
 use serde::{Deserialize, Serialize};
 use solder_base::signal::{join_all, within};
 use solder_base::types::{CallTimeouts, Index, NodeId};
+use solder_raft::Node;
 
 use super::cut_off_learners::responds_through;
 use super::{BoardCallError, Member};
@@ -77,7 +78,7 @@ impl Member {
 
     /// Returns `None` if there is no leader, if it does not respond, or if the write fails.
     pub async fn check_voters(&self, mode: CheckMode) -> Option<VoterCheck> {
-        let leader = self.engine.view().leader()?;
+        let leader = self.engine.status().leader?;
         let timeout = mode.timeout(self.call_timeouts()) + RESPONSE_MARGIN;
 
         match self.board_calls().call_topic(leader, TOPIC, mode, timeout).await {
@@ -90,13 +91,13 @@ impl Member {
         let timeout = mode.timeout(self.call_timeouts());
         let deadline = Instant::now() + timeout;
 
-        let mut voters = self.engine.view().voters();
+        let mut voters = self.engine.status().voters();
         let mut members = Vec::from_iter(self.engine.membership().members());
         if members.len() > 2 {
             // Otherwise the learner has the only other copy of the data, so it is checked too.
             members.clone_from(&voters);
         }
-        if mode == CheckMode::Plain && self.engine.view().is_leader() {
+        if mode == CheckMode::Plain && self.engine.status().is_leader {
             // The status shows these as offline, and should not wait for them.
             let is_connected =
                 |id: &NodeId| *id == self.id() || self.engine.connections.is_reachable(*id);
@@ -126,7 +127,7 @@ impl Member {
     /// Waits for these members to sync what is in the log now, and returns those that have not. A
     /// member may lack later entries, as every follower of a busy cluster does.
     async fn unsynced_at(&self, deadline: Instant, mut ids: Vec<NodeId>) -> Option<Vec<String>> {
-        let target = self.engine.raft().last().index;
+        let target = self.engine.read_raft(Node::last).index;
         loop {
             let synced = self.synced_indexes().await?;
             ids.retain(|id| synced.get(id).is_some_and(|index| *index < target));
@@ -141,14 +142,14 @@ impl Member {
     /// How far each member has synced at least. Only the leader knows that about its own disk.
     async fn synced_indexes(&self) -> Option<BTreeMap<NodeId, Index>> {
         let mut synced = BTreeMap::new();
-        if self.engine.view().is_leader() {
-            let node = self.engine.raft();
-            for id in node.membership().members() {
-                synced.insert(id, node.progress_of(id).map_or(Index(0), |peer| peer.matched));
+        if self.engine.status().is_leader {
+            for id in self.engine.membership().members() {
+                let matched = self.engine.read_raft(|raft| Some(raft.progress_of(id)?.matched));
+                synced.insert(id, matched.unwrap_or_default());
             }
         } else {
             // The leader's own commit index is at least this high when it responds.
-            let commit = self.engine.raft().leader_commit();
+            let commit = self.engine.read_raft(Node::leader_commit);
             for (position, _) in self.membership().positions().await {
                 let index = position.behind.map_or(0, |behind| commit.0.saturating_sub(behind));
                 synced.insert(position.id, Index(index));
@@ -158,7 +159,7 @@ impl Member {
             return None;
         }
 
-        synced.insert(self.id(), self.engine.raft().durable());
+        synced.insert(self.id(), self.engine.read_raft(Node::durable));
         Some(synced)
     }
 

@@ -12,12 +12,12 @@ use async_io::Timer;
 use futures_lite::future;
 use solder_base::signal::{returning, within};
 use solder_base::types::{Bytes, Command, Error, MemberRow, MembershipChange, NodeId, RoleChange};
+use solder_engine::Engine;
 
 use super::{MemberInfo, MembershipHandle};
 use crate::board::ids::derive_id;
-use crate::engine::AUTOPILOT_LEVEL;
-use crate::engine::policy::formation;
-use crate::engine::role_times::issue_stamp;
+use crate::clock::role_times::issue_stamp;
+use solder_engine::AUTOPILOT_LEVEL;
 
 impl MembershipHandle<'_> {
     /// Adds a member. Returns it, with its new id, and all members.
@@ -34,7 +34,7 @@ impl MembershipHandle<'_> {
         // A board that has just joined may only now have found out that it is a learner. It could
         // forward the change, but it could not report the result if the leader is the only voter
         // (see `propose_addition`). A learner's own log does not prove that an entry is committed.
-        if self.engine.view().is_learner(self.engine.id()) {
+        if self.engine.status().is_learner(self.engine.id()) {
             return Err(Error::IsLearner);
         }
 
@@ -99,8 +99,7 @@ impl MembershipHandle<'_> {
     /// If this board has created the cluster, waits until its initial cluster settings are applied.
     /// No other board may join before that.
     pub(crate) async fn wait_founder_settings(self) -> Result<(), Error> {
-        let stored =
-            self.engine.wait_until(|| formation::pending_settings(&self.engine.view()).is_none());
+        let stored = self.engine.wait_until(|| !self.engine.read(Engine::has_pending_settings));
         within(self.engine.timing().request_timeout, stored).await.ok_or(Error::NotReady)
     }
 
@@ -115,7 +114,7 @@ impl MembershipHandle<'_> {
     ) -> Result<(), Error> {
         self.wait_founder_settings().await?;
 
-        let is_only_voter = self.engine.view().voters() == [self.engine.id()];
+        let is_only_voter = self.engine.status().voters() == [self.engine.id()];
         let adds_second_voter = is_only_voter && matches!(change, MembershipChange::AddVoter(_));
         let added = self.change_members(change, info);
         if !adds_second_voter {
@@ -123,8 +122,9 @@ impl MembershipHandle<'_> {
         }
 
         let durable = self.engine.wait_until(|| {
-            let node = self.engine.raft();
-            node.membership().contains(id) && node.durable() >= node.last().index
+            self.engine.read_raft(|raft| {
+                raft.membership().contains(id) && raft.durable() >= raft.last().index
+            })
         });
         future::or(added, returning(durable, Ok(()))).await
     }
@@ -145,7 +145,7 @@ impl MembershipHandle<'_> {
         if id == self.engine.id() {
             // The leader sends a removed member no more entries, so this member may never apply its
             // own removal. It learns the outcome when the others close their connections.
-            let removed = self.engine.wait_until(|| self.engine.policies().eviction.is_removed());
+            let removed = self.engine.wait_until(|| self.engine.status().is_removed);
             future::or(returning(removed, Ok(())), removal).await?;
         } else {
             removal.await?;
@@ -165,7 +165,7 @@ impl MembershipHandle<'_> {
     /// Makes a learner a voter. Returns all members.
     pub async fn promote(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
         // Only a leader knows whether a learner is caught up.
-        if !self.engine.view().has_leader() {
+        if !self.engine.status().has_leader() {
             return Err(Error::NoLeader);
         }
 
@@ -224,7 +224,8 @@ impl MembershipHandle<'_> {
 
     /// Like `check_addition`, but for a promotion. The promoted member counts as started.
     fn check_promotion(self, id: NodeId) -> Result<(), Error> {
-        if !self.engine.options().membership.strict_reconfig || !self.engine.view().is_learner(id) {
+        if !self.engine.options().membership.strict_reconfig || !self.engine.status().is_learner(id)
+        {
             return Ok(());
         }
 
@@ -241,7 +242,7 @@ impl MembershipHandle<'_> {
     /// majority of them must also be stably connected.
     fn check_removal(self, id: NodeId) -> Result<(), Error> {
         let engine = self.engine;
-        if !engine.options().membership.strict_reconfig || !engine.view().is_voter(id) {
+        if !engine.options().membership.strict_reconfig || !engine.status().is_voter(id) {
             return Ok(());
         }
 
@@ -267,16 +268,16 @@ impl MembershipHandle<'_> {
         let engine = self.engine;
         let is_connected = |id| {
             (id == engine.id() || engine.connections.is_stably_connected(id))
-                && !engine.raft().has_hung_disk(id)
+                && !engine.read_raft(|raft| raft.has_hung_disk(id))
         };
-        let voters = engine.view().voters();
+        let voters = engine.status().voters();
         voters.into_iter().filter(|&id| Some(id) != without && is_connected(id)).count()
     }
 
     /// Returns the number of voters that have ever served, and the total number of voters. Both
     /// exclude `without`.
     fn count_started_voters(self, without: Option<NodeId>) -> (usize, usize) {
-        let mut voters = self.engine.view().voters();
+        let mut voters = self.engine.status().voters();
         voters.retain(|voter| Some(*voter) != without);
 
         let table = self.engine.member_table();

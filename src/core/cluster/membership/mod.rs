@@ -12,19 +12,20 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use solder_base::types::{Command, Error, MemberRow, NodeId};
+use solder_engine::Engine;
 use solder_peer::PeerUrl;
 
 pub use self::roles::MemberRole;
 pub use self::settings::ClusterSettingsChange;
 use crate::board::addresses::primary_address;
 use crate::board::cluster_address::{address_towards, service_address, url_addresses};
-use crate::engine::Engine;
-use crate::engine::member_table::MemberInfo;
+use crate::engine::EngineHandle;
+use solder_engine::MemberInfo;
 
 /// The list of members, changes to it, and the cluster settings.
 #[derive(Clone, Copy)]
 pub struct MembershipHandle<'a> {
-    engine: &'a Engine,
+    engine: &'a EngineHandle,
     /// The version of the users and roles against which the client was authorized, or `None` for
     /// Solder's own requests. With authentication enabled, the store rejects a command if that
     /// version is out of date.
@@ -32,12 +33,15 @@ pub struct MembershipHandle<'a> {
 }
 
 impl<'a> MembershipHandle<'a> {
-    pub(crate) fn new(engine: &'a Engine, auth_revision: Option<u64>) -> MembershipHandle<'a> {
+    pub(crate) fn new(
+        engine: &'a EngineHandle,
+        auth_revision: Option<u64>,
+    ) -> MembershipHandle<'a> {
         MembershipHandle { engine, auth_revision }
     }
 
     /// A handle for Solder's own requests.
-    pub(crate) fn internal(engine: &'a Engine) -> MembershipHandle<'a> {
+    pub(crate) fn internal(engine: &'a EngineHandle) -> MembershipHandle<'a> {
         MembershipHandle::new(engine, None)
     }
 
@@ -56,10 +60,10 @@ impl<'a> MembershipHandle<'a> {
 
         if let Some(own) = members.iter_mut().find(|member| member.id == self.engine.id()) {
             let has_published = !own.name.is_empty();
-            own.name = self.engine.view().name();
+            own.name = self.engine.status().name();
 
             if !has_published {
-                own.client_urls = self.engine.policies().publisher.client_urls().to_vec();
+                own.client_urls = self.engine.read(Engine::client_urls);
                 if own.peer_urls.is_empty() {
                     own.peer_urls.clone_from(&self.engine.options().peer_urls);
                 }
@@ -78,8 +82,8 @@ impl<'a> MembershipHandle<'a> {
     pub async fn wait_until_listed(self) {
         let is_listed = |row: MemberRow| {
             row.has_served()
-                && row.name == self.engine.view().name()
-                && row.client_urls == self.engine.policies().publisher.client_urls()
+                && row.name == self.engine.status().name()
+                && row.client_urls == self.engine.read(Engine::client_urls)
         };
 
         let id = self.engine.id();
@@ -117,7 +121,7 @@ impl<'a> MembershipHandle<'a> {
 
     /// Returns whether this is the only member.
     pub fn is_alone(self) -> bool {
-        self.engine.view().is_alone()
+        self.engine.status().is_alone()
     }
 
     /// The name of each member, by id. A name is empty if the member has not published it yet.

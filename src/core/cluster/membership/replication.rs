@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_base::types::NodeId;
+use solder_raft::Node;
 use solder_raft::ReplicationStatus;
 use solder_replica::{PeerRequest, PeerResponse};
 
@@ -15,18 +16,18 @@ impl MembershipHandle<'_> {
     /// The member that sends entries to this member. `None` if this member is the leader or has no
     /// leader.
     pub fn replication_source(self) -> Option<NodeId> {
-        self.engine.raft().source()
+        self.engine.read_raft(Node::source)
     }
 
     /// The other members, each with the age of its position. Empty unless this member leads.
     pub fn local_positions(self) -> Vec<(ReplicationStatus, Duration)> {
-        self.with_ages(self.engine.raft().replication_statuses())
+        self.with_ages(self.engine.read_raft(Node::replication_statuses))
     }
 
     /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader
     /// does not respond.
     pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
-        let leader = self.engine.view().leader().filter(|id| *id != self.engine.id());
+        let leader = self.engine.status().leader.filter(|id| *id != self.engine.id());
         let Some(leader) = leader else { return self.local_positions() };
 
         let call = self.engine.peer_calls().call(leader, PeerRequest::Positions);

@@ -33,7 +33,7 @@ impl MembershipHandle<'_> {
 
     /// Like `roles`, but also reports which members respond if autopilot is off.
     pub async fn contacts(self) -> Result<Vec<MemberRole>, Error> {
-        if !self.engine.view().has_leader() {
+        if !self.engine.status().has_leader() {
             return Ok(self.local_roles());
         }
 
@@ -43,7 +43,7 @@ impl MembershipHandle<'_> {
 
         let roles = reasons.into_iter().map(|reason| MemberRole {
             id: reason.id,
-            since_s: self.engine.view().role_since_s(reason.id),
+            since_s: self.engine.status().role_since_s(reason.id),
             contact: reason.contact,
             why: with_member_names(reason.text),
         });
@@ -59,7 +59,7 @@ impl MembershipHandle<'_> {
         for id in membership.members() {
             let role = if membership.voters.contains(&id) { "voter" } else { "learner" };
             let (contact, status) = self.local_contact(id, &links);
-            let since_s = self.engine.view().role_since_s(id);
+            let since_s = self.engine.status().role_since_s(id);
             roles.push(MemberRole { id, since_s, contact, why: format!("{role}: {status}") });
         }
         roles
@@ -79,7 +79,7 @@ impl MembershipHandle<'_> {
         if is_connected {
             (Contact::Reachable, "connected to this board".to_owned())
         } else if is_trying {
-            let details = self.engine.view().describe_unreachable(link);
+            let details = self.engine.status().describe_unreachable(link);
             (Contact::Unreachable, format!("not reached ({details})"))
         } else {
             let status = "no answer yet: only a leader connects to this member";

@@ -7,10 +7,10 @@ use solder_base::types::limits::{self, REPLACE_AFTER_S_MAX, REPLACE_AFTER_S_MIN}
 use solder_base::types::{
     AutopilotChange, ClusterChange, ClusterRow, Command, Error, Forming, Timeouts,
 };
+use solder_engine::Engine;
 
 use super::MembershipHandle;
-use crate::engine::REPLACE_AFTER_S;
-use crate::engine::policy::formation;
+use solder_engine::REPLACE_AFTER_S;
 
 /// A change to the cluster settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl MembershipHandle<'_> {
         if self.engine.cluster_settings().forming == Forming::NotReady {
             return Err(Error::AlreadyFormed);
         }
-        let Some((_, planned_size)) = formation::missing_boards(&self.engine.view()) else {
+        let Some((_, planned_size)) = self.engine.read(Engine::missing_boards) else {
             return Err(Error::AlreadyFormed);
         };
         check_range("size", Some(size), 1, planned_size)?;

@@ -19,7 +19,7 @@
 use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;
 use crate::board::options::{DEFAULT_NAME, Options};
-use crate::engine::member_table::MemberTable;
+use solder_engine::MemberTable;
 
 /// New values for the fields of `Identity` with the same names.
 #[derive(Debug, PartialEq, Eq)]

@@ -201,7 +201,7 @@ impl OpenedMember {
     /// them by these incarnations, and reports that the cluster is split.
     pub fn former_incarnations(&self) -> BTreeSet<u64> {
         // Opening the member has just read these rows, and has reported any error.
-        let rows = self.store.members().unwrap_or_default();
+        let rows = self.loaded.store.members().unwrap_or_default();
 
         match IdentityRow::find(&rows) {
             Some(row) if row.founder == Some(self.identity.incarnation) => {
@@ -215,8 +215,8 @@ impl OpenedMember {
     /// belong to no current member. The boards of a static member list have none, because each must
     /// be restored while the others already run.
     pub fn ancestor_incarnations(&self) -> BTreeSet<u64> {
-        let rows = self.store.members().unwrap_or_default();
-        let summary = ClusterSummary::new(self.store.cluster(), Index(0), &rows);
+        let rows = self.loaded.store.members().unwrap_or_default();
+        let summary = ClusterSummary::new(self.loaded.store.cluster(), Index(0), &rows);
         if !summary.has_ca() && summary.boards.len() > 1 {
             return BTreeSet::new();
         }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use solder_mvcc::store::{Backend, Lmdb, Remains, Store, StoreError, StoreOutline};
+use solder_engine::boot::{Content, Database, check_store};
+use solder_mvcc::store::{Backend, Lmdb, Remains, Store, StoreError};
 use solder_wal::WalDirectory;
 
 use super::founding::init_store;
@@ -10,26 +11,8 @@ use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;
 use crate::board::open_error::OpenError;
 use crate::board::options::Options;
-use crate::board::repair_log::{Evidence, RepairLog};
 use crate::board::store_crashes;
-use crate::threads::token_feed;
-
-/// A store up to this size is checked before it serves. That takes about a second on an SD card.
-const SMALL_STORE_BYTES: u64 = 4 << 20;
-
-pub(super) struct Database {
-    pub(super) backend: Arc<dyn Backend>,
-    pub(super) content: Content,
-}
-
-pub(super) enum Content {
-    Usable(Box<Store>),
-    /// `is_verified`: the outline's members and users are certainly those as of its entry.
-    Damaged {
-        outline: Option<StoreOutline>,
-        is_verified: bool,
-    },
-}
+use solder_engine::storage::repair_log::{Evidence, RepairLog};
 
 /// What the steps of opening a member's storage share.
 pub(super) struct Opener<'a> {
@@ -88,7 +71,7 @@ impl Opener<'_> {
             return Err(OpenError::ClusterMismatch { path: self.dir.db(), found, expected });
         }
 
-        check(&store)?;
+        check_store(&store)?;
         Ok(Database { backend, content: Content::Usable(Box::new(store)) })
     }
 
@@ -112,14 +95,4 @@ impl Opener<'_> {
         let backend = Arc::new(Lmdb::lock_only(&self.dir.db(), &self.options.storage.lmdb)?);
         Ok(Database { backend, content })
     }
-}
-
-/// Checks all of a small store, and otherwise the parts that startup reads.
-fn check(store: &Store) -> Result<(), StoreError> {
-    if !store.was_checked() && store.usage().used_bytes <= SMALL_STORE_BYTES {
-        store.check_now()?;
-    }
-
-    store.leases()?;
-    token_feed::read(store).map(drop)
 }

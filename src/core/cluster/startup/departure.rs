@@ -7,9 +7,9 @@ use solder_base::types::NodeId;
 
 use super::ClusterSummary;
 use crate::board::data_dir::{self, incarnation, member_id};
+use crate::board::host::read_access_rules;
 use crate::board::record::REMOVED;
-use crate::remedy::Remedy;
-use crate::threads::saved_access::AccessRules;
+use solder_engine::remedy::Remedy;
 
 /// The departure of a member that its cluster still lists. Displays as a warning with its remedy.
 pub struct Departure {
@@ -33,7 +33,7 @@ impl Departure {
     /// Returns `None` if the board is alone, was removed, or has no readable list of members. It
     /// does not open the store, which may be damaged or in use.
     pub fn read(data_dir: &Path) -> Option<Departure> {
-        let saved = AccessRules::read(data_dir)
+        let saved = read_access_rules(data_dir)
             .filter(|saved| Some(saved.incarnation) == incarnation(data_dir))?;
         let (me, membership) = (member_id(data_dir).ok()?, &saved.membership);
         let cluster_id = saved.outline().cluster;

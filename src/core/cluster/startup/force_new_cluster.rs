@@ -31,7 +31,6 @@ use super::cluster_identity::ClusterSummary;
 use super::founding::initial_identity;
 use super::inherited::carry_over_tokens;
 use super::open::open_disk;
-use super::storage::log_wal_findings;
 use crate::board::DeviceKeys;
 use crate::board::data_dir::{DataDir, lock_data_dir, random_id};
 use crate::board::former_cluster::FormerCluster;
@@ -39,8 +38,9 @@ use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore};
 use crate::board::options::Options;
 use crate::board::record::{self, FORMER_CLUSTER};
-use crate::engine::member_table::MemberTable;
-use crate::remedy::JoinCommand;
+use solder_engine::MemberTable;
+use solder_engine::boot::log_wal_findings;
+use solder_engine::remedy::JoinCommand;
 
 /// What `solder recover` changes in addition. `--force-new-cluster` behaves as in etcd: it keeps
 /// the revision, and all access tokens that operators have created.

@@ -25,7 +25,7 @@ use crate::board::data_dir::random_id;
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
 use crate::board::options::{AutopilotOptions, Bootstrap, Formation, InitialCluster, Options};
-use crate::engine::role_times::issue_stamp;
+use crate::clock::role_times::issue_stamp;
 
 /// Initializes a new store. Boards that found a cluster together all start with the same members. A
 /// joining board starts with none.

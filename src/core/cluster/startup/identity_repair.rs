@@ -23,7 +23,7 @@ use crate::board::identity::{DATA_FORMAT, Identity};
 use crate::board::open_error::OpenError;
 use crate::board::options::Options;
 use crate::board::store_crashes::{in_store, keeps_crashing};
-use crate::engine::member_table::MemberTable;
+use solder_engine::MemberTable;
 
 /// A rebuilt file numbers its starts from the last log index times this, which is above the numbers
 /// that peers remember. They would otherwise take the forgotten starts for a rollback. They still

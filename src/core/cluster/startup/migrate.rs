@@ -5,8 +5,8 @@ use solder_replica::boot::OpenedStorage;
 use solder_wal::Disk;
 
 use super::database::Opener;
-use super::storage::commands;
-use crate::board::repair_log::Evidence;
+use solder_engine::boot::commands;
+use solder_engine::storage::repair_log::Evidence;
 
 impl Opener<'_> {
     /// Versions before 0.4 raise the CORRUPT alarm where this version starts a repair.

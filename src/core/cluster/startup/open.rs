@@ -13,14 +13,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use fastrand::Rng;
 use solder_base::logging;
-use solder_base::types::{Bytes, ClusterId, MemberRow, NodeId, ProcessStart};
-use solder_mvcc::lease;
+use solder_base::types::{Bytes, MemberRow, NodeId, ProcessStart};
+use solder_engine::boot::{LoadError, Loader};
+use solder_engine::check_level;
+use solder_engine::options::MemberIds;
+use solder_engine::storage::saved_access::SavedAccess;
 use solder_mvcc::store::Backend;
 use solder_peer::{IdentityError, TlsIdentity};
-use solder_replica::Replica;
-use solder_replica::boot::OpenedStorage;
-use solder_wal::{Disk, WalDirectory};
+use solder_replica::boot::BootError;
+use solder_wal::{Disk, WalDirectory, WalError};
 
 use super::board_name;
 use super::bootstrap::normalize_urls;
@@ -28,21 +31,18 @@ use super::database::Opener;
 use super::force_new_cluster::maybe_convert;
 use super::founding::{configured_names, initial_identity};
 use super::identity_repair::check_identity;
-use super::storage::{Storage, record_wal};
 use crate::board::boot_marker;
 use crate::board::data_dir::{DataDir, has_data, lock_data_dir};
+use crate::board::host::BoardHost;
 use crate::board::identity::Identity;
-use crate::board::open_error::{OpenError, UnusableStore, check_level};
+use crate::board::open_error::{OpenError, UnusableStore, lost_wal_advice};
 use crate::board::options::{DEFAULT_PEER_URL, Options};
 use crate::board::record;
-use crate::board::repair_log::RepairLog;
 use crate::board::store_crashes::in_store;
-use crate::engine::leases::Leases;
-use crate::engine::member_table::MemberTable;
 use crate::engine::opened::OpenedMember;
-use crate::engine::replica_options::replica_options;
-use crate::threads::wal_scrub::WalScrub;
 use crate::threads::wal_thread::wal_runner;
+use solder_engine::MemberTable;
+use solder_engine::storage::repair_log::RepairLog;
 
 /// Locks the data directory and loads the member's state. Blocks.
 pub fn open(mut options: Options) -> Result<OpenedMember, OpenError> {
@@ -105,7 +105,8 @@ fn assemble<D: Disk + Send + 'static>(
 ) -> Result<OpenedMember, OpenError> {
     let member = identity.member;
     let has_db_dir = backend.is_none();
-    let repairs = Arc::new(RepairLog::load(dir.path(), identity.incarnation));
+    let host = BoardHost::new(dir.path());
+    let repairs = Arc::new(RepairLog::load(host.clone(), identity.incarnation));
     record::check(dir.path(), &repairs, options.recovery.auto_repair);
     repairs.save();
 
@@ -115,12 +116,21 @@ fn assemble<D: Disk + Send + 'static>(
         None => opener.open_database()?,
     };
     let backend = database.backend.clone();
-    let Storage { opened, access, rows, tokens } = opener.open_storage(database, disk)?;
-    let OpenedStorage { store, wal, mut boot, recovered, .. } = opened;
+
+    let engine_options = options.for_engine(&identity);
+    let mut loader = Loader {
+        options: &engine_options,
+        host: host.clone(),
+        repairs: repairs.clone(),
+        rng: Rng::new(),
+    };
+    let mut storage = loader
+        .open_storage(database, disk)
+        .map_err(|error| explain(error, &options, &identity, &host))?;
+    opener.adopt_corrupt_alarm(&mut storage.opened);
     repairs.save();
 
-    let mut member_table = load_member_table(&options, &rows)?;
-
+    let mut member_table = load_member_table(&options, &storage.rows)?;
     let identity = board_name::resolve_name(&options, &dir, identity, &member_table);
     member_table.set_own_name(member, identity.name.clone());
     logging::set_member_names(member_table.names());
@@ -129,37 +139,32 @@ fn assemble<D: Disk + Send + 'static>(
     }
 
     let identity = dir.record_start(identity);
-    boot.restored.starts.clone_from(&identity.starts);
-    boot.restored.has_lost_power = has_db_dir && boot_marker::on_start(&dir.db());
-    for entry in &boot.restored.entries {
-        member_table.on_appended(entry);
+    let restored = &mut storage.opened.boot.restored;
+    restored.starts.clone_from(&identity.starts);
+    restored.has_lost_power = has_db_dir && boot_marker::on_start(&dir.db());
+
+    let (loaded, wal) = loader.finish(storage, member_table)?;
+    let wal = wal_runner(wal);
+    Ok(OpenedMember { options, identity, loaded, host, backend, wal, board_tls: None, dir })
+}
+
+fn explain(
+    error: LoadError,
+    options: &Options,
+    identity: &Identity,
+    host: &Arc<BoardHost>,
+) -> OpenError {
+    match error {
+        LoadError::Wal(BootError::Wal(WalError::Damaged(damage))) => {
+            let access = SavedAccess::load(host.clone(), identity.ids());
+            let has_others =
+                access.rules().is_none_or(|saved| saved.membership.members().count() > 1);
+            OpenError::LostWal { damage, fix: lost_wal_advice(options, has_others) }
+        }
+        LoadError::Wal(BootError::Wal(error)) => error.into(),
+        LoadError::Wal(BootError::Gap(gap)) => gap.into(),
+        LoadError::Store(error) => error.into(),
     }
-
-    let replica_options = replica_options(&options, &options.timing, member);
-    let replica = Replica::new(replica_options, boot, fastrand::Rng::new());
-    record_wal(&repairs, &recovered, replica.node().is_rolled_back());
-    repairs.save();
-    let scrub = WalScrub::new(repairs.clone(), options.recovery.auto_repair);
-    let wal = wal_runner(wal, store.membership().clone(), scrub);
-    let ttl_min_s = lease::ttl_min_s(options.timing.election);
-    let leases = Leases::new(lease::Options { ttl_min_s, ..options.limits.lease }, &store)?;
-
-    Ok(OpenedMember {
-        options,
-        identity,
-        replica,
-        store,
-        member_table,
-        leases,
-        tokens,
-        access,
-        repairs,
-        backend,
-        wal,
-        board_tls: None,
-        failure: None,
-        dir,
-    })
 }
 
 /// Reads the members. Fails if the cluster's feature level is too new.
@@ -192,15 +197,6 @@ fn warn_if_peer_urls_are_ignored(options: &Options, id: NodeId, row: &MemberRow)
     );
 }
 
-/// The numbers that identify a member to its peers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemberIds {
-    pub cluster: ClusterId,
-    pub member: NodeId,
-    /// The random ID of the member's data directory.
-    pub incarnation: u64,
-}
-
 impl OpenedMember {
     /// Sets the keys of a board that has joined by URL or that admits other boards.
     #[must_use]
@@ -211,8 +207,9 @@ impl OpenedMember {
     /// Fails if the other members know this board by a key, but it has no certified key at all.
     pub fn check_board_tls(&self) -> Result<(), IdentityError> {
         let me = self.identity.member;
-        let has_listed_key = self.member_table.row(me).is_some_and(|row| !row.key.is_empty());
-        let has_others = self.store.membership().members().any(|id| id != me);
+        let has_listed_key =
+            self.loaded.member_table.row(me).is_some_and(|row| !row.key.is_empty());
+        let has_others = self.loaded.store.membership().members().any(|id| id != me);
         let manages_keys = self.options.membership.peer_network.is_some();
 
         if has_listed_key && has_others && manages_keys && self.board_tls.is_none() {
@@ -222,8 +219,7 @@ impl OpenedMember {
     }
 
     pub fn ids(&self) -> MemberIds {
-        let Identity { cluster, member, incarnation, .. } = self.identity;
-        MemberIds { cluster, member, incarnation }
+        self.identity.ids()
     }
 
     /// The mark that identifies this start of the process to peers.

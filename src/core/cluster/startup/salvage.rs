@@ -12,13 +12,14 @@ use solder_mvcc::store::Loss;
 use solder_replica::snapshot::{Salvage, SnapshotError};
 
 use super::force_new_cluster::delete;
-use crate::threads::saved_access::AccessRules;
-use crate::threads::token_feed;
+use crate::board::host::read_access_rules;
+use solder_engine::storage::saved_access::AccessRules;
+use solder_engine::storage::token_feed;
 
 /// See [`Salvage::read`].
 pub fn salvage(dir: &Path, out: &Path, keep_doubtful: bool) -> Result<Salvage, SnapshotError> {
     let mut salvage = Salvage::read(dir, out, keep_doubtful)?;
-    let saved = act_as_owner(dir).ok().and_then(|_owner| AccessRules::read(dir));
+    let saved = act_as_owner(dir).ok().and_then(|_owner| read_access_rules(dir));
     let saved = saved.filter(|saved| saved.outline().cluster == salvage.store().cluster());
 
     let has_lost_users = salvage.losses().iter().any(|loss| matches!(loss, Loss::Users { .. }));

@@ -10,7 +10,7 @@ use super::{InheritedTokens, Predecessor};
 use crate::access::stored_rights;
 use crate::auth::Rights;
 use crate::board;
-use crate::threads::saved_access::AccessRules;
+use crate::board::host::read_access_rules;
 
 impl InheritedTokens {
     /// The tokens of a board whose server may be running. Empty if they are unreadable.
@@ -22,7 +22,7 @@ impl InheritedTokens {
             return stopped.inherited;
         }
 
-        let Some(saved) = AccessRules::read(data_dir) else { return InheritedTokens::default() };
+        let Some(saved) = read_access_rules(data_dir) else { return InheritedTokens::default() };
         let cluster_ids = [saved.outline().cluster, restored_from(&saved.members)];
         let rows = saved.tokens.into_iter().map(|row| InternalKey {
             key: format!("{ACCESS_PREFIX}{}", row.name).into_bytes().into(),

@@ -7,27 +7,24 @@ use std::sync::Arc;
 
 use solder_base::logging;
 use solder_base::types::{EntryId, Membership};
+use solder_engine::boot::{Loader, without_users};
 use solder_mvcc::store::{Lmdb, Store, StoreOutline};
-use solder_raft::InitialState;
-use solder_replica::Replica;
-use solder_replica::boot::BootState;
 use solder_replica::snapshot::{Replay, open_offline};
 
 use super::open::load_member_table;
-use super::storage::without_users;
 use crate::board::data_dir::{DataDir, inspect_identity};
+use crate::board::host::BoardHost;
+use crate::board::host::read_access_rules;
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore};
 use crate::board::options::Options;
-use crate::board::repair_log::RepairLog;
 use crate::board::storage_failure::StorageFailure;
 use crate::board::store_crashes::{has_crashed, in_store};
-use crate::engine::leases::Leases;
-use crate::engine::member_table::MemberTable;
 use crate::engine::opened::OpenedMember;
-use crate::engine::replica_options::replica_options;
-use crate::threads::saved_access::{AccessRules, SavedAccess};
-use crate::threads::token_feed::{self, TokenRow};
+use solder_engine::MemberTable;
+use solder_engine::storage::repair_log::RepairLog;
+use solder_engine::storage::saved_access::{AccessRules, SavedAccess};
+use solder_engine::storage::token_feed::{self, TokenRow};
 
 /// The members and users, and the access tokens.
 type Access = (StoreOutline, Vec<TokenRow>);
@@ -40,36 +37,26 @@ pub fn open_without_storage(
 ) -> Result<OpenedMember, OpenError> {
     let identity = find_identity(&options.data_dir)?;
     let dir = DataDir::lock_existing(&options.data_dir)?;
-    let access = SavedAccess::load(dir.path(), &identity);
+    let host = BoardHost::new(dir.path());
+    let access = SavedAccess::load(host.clone(), identity.ids());
     let (outline, tokens) = find_access(dir.path(), &identity, &access);
 
     let mut member_table = load_member_table(&options, &outline.members)?;
     member_table.set_own_name(identity.member, identity.name.clone());
     logging::set_member_names(member_table.names());
 
-    let boot = empty_log(&outline);
     let backend = Arc::new(Lmdb::closed(&dir.db()));
     let store = Store::damaged(backend.clone(), options.storage.store, outline);
-    Ok(OpenedMember {
-        replica: Replica::new(
-            replica_options(&options, &options.timing, identity.member),
-            boot,
-            fastrand::Rng::new(),
-        ),
-        leases: Leases::new(options.limits.lease, &store)?,
-        repairs: Arc::new(RepairLog::load(dir.path(), identity.incarnation)),
-        wal: Box::new(|_, _, _, _| {}),
-        board_tls: None,
-        failure: Some(failure),
-        options,
-        identity,
-        store,
-        member_table,
-        tokens,
-        access,
-        backend,
-        dir,
-    })
+    let loader = Loader {
+        options: &options.for_engine(&identity),
+        host: host.clone(),
+        repairs: Arc::new(RepairLog::load(host.clone(), identity.incarnation)),
+        rng: fastrand::Rng::new(),
+    };
+    let loaded = loader.halted(failure, store, member_table, tokens);
+
+    let wal = Box::new(|_, _, _| {});
+    Ok(OpenedMember { options, identity, loaded, host, backend, wal, board_tls: None, dir })
 }
 
 fn find_identity(data_dir: &Path) -> Result<Identity, OpenError> {
@@ -77,7 +64,7 @@ fn find_identity(data_dir: &Path) -> Result<Identity, OpenError> {
         Ok(Some((identity, _))) => Ok(identity),
         Ok(None) => Err(OpenError::no_store(data_dir, UnusableStore::Missing)),
         Err(error @ (OpenError::DamagedIdentity { .. } | OpenError::Io { .. })) => {
-            AccessRules::read(data_dir).as_ref().and_then(author_of).ok_or(error)
+            read_access_rules(data_dir).as_ref().and_then(author_of).ok_or(error)
         }
         Err(error) => Err(error),
     }
@@ -133,16 +120,4 @@ fn read_stored_access(data_dir: &Path) -> Result<Option<Access>, Box<dyn Error>>
     }
     let store = offline.into_store()?;
     Ok(Some((store.outline(), token_feed::read(&store)?)))
-}
-
-/// The replica needs a state, but no peer ever learns of it.
-fn empty_log(outline: &StoreOutline) -> BootState {
-    let restored = InitialState {
-        applied: outline.applied,
-        committed: outline.applied.index,
-        membership: outline.membership.clone(),
-        is_store_damaged: true,
-        ..InitialState::default()
-    };
-    BootState { restored, log_start: None, committed: outline.applied }
 }

@@ -46,11 +46,6 @@ impl<T> Mailbox<T> {
         self.wake(state);
     }
 
-    /// Queues a job without waking the thread. The job runs when the thread next wakes.
-    pub(crate) fn send_without_wake(&self, item: T) {
-        self.lock().jobs.push(item);
-    }
-
     /// Closes the mailbox. The thread exits once it has finished the queued jobs.
     pub(crate) fn close(&self) {
         let mut state = self.lock();

@@ -8,41 +8,30 @@
 //! - `store_thread` applies committed entries in memory and runs queries.
 //! - `flush_thread` writes the applied changes to the database.
 //!
-//! Each thread takes jobs from its own `Mailbox`. Results reach the engine in the `ReportInbox`.
+//! Each thread takes jobs from its own `Mailbox`, and performs them with `solder_engine::storage`.
+//! Results reach the engine in the `ReportInbox`.
 
-pub(crate) mod defragment;
-pub(crate) mod flush_scheduler;
-pub(crate) mod flush_thread;
-pub(crate) mod group_commit;
+mod flush_thread;
 pub(crate) mod liveness;
-pub(crate) mod long_commands;
 pub(crate) mod mailbox;
-pub(crate) mod oneshot;
-pub(crate) mod operation_counts;
-pub(crate) mod pins;
-pub(crate) mod reports;
-pub(crate) mod saved_access;
 mod segment_filler;
-pub(crate) mod store_thread;
-pub(crate) mod token_feed;
-pub(crate) mod wal_scrub;
+mod store_thread;
 pub(crate) mod wal_thread;
-pub(crate) mod watch_feed;
-pub(crate) mod watch_pins;
-pub(crate) mod write_timer;
+mod write_timer;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use solder_mvcc::store::{Backend, Store};
+use solder_engine::storage::Host;
+use solder_engine::storage::flush_task::FlushTask;
+use solder_engine::storage::reports::{ReportInbox, StorageError, StorageReport};
+use solder_engine::storage::store_worker::{StoreJob, StoreWorker};
+use solder_engine::storage::wal_worker::WalJob;
+use solder_mvcc::store::Backend;
 
-use self::flush_thread::FlushTask;
 use self::liveness::ProgressClocks;
 use self::mailbox::Mailbox;
-use self::reports::{ReportInbox, ThreadError, ThreadReport};
-use self::saved_access::SavedAccess;
-use self::store_thread::{StoreJob, StoreThread};
-use self::wal_thread::{WalJob, WalRunner};
+use self::wal_thread::WalRunner;
 use crate::board::store_crashes::in_store;
 
 /// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of
@@ -58,11 +47,10 @@ pub(super) struct Threads {
 
 impl Threads {
     pub(super) fn start(
-        options: store_thread::Options,
-        store: Store,
-        access: SavedAccess,
-        backend: Arc<dyn Backend>,
         run_wal: WalRunner,
+        store: StoreWorker,
+        backend: Arc<dyn Backend>,
+        host: Arc<dyn Host>,
         inbox: &Arc<ReportInbox>,
         clocks: &ProgressClocks,
     ) -> Threads {
@@ -70,32 +58,30 @@ impl Threads {
         let store_mailbox = Arc::new(Mailbox::new());
         let flush_mailbox = Arc::new(Mailbox::new());
 
-        let store_thread = StoreThread::new(
-            store,
-            access,
-            options,
-            store_mailbox.clone(),
-            flush_mailbox.clone(),
-            inbox.clone(),
-            clocks.store.clone(),
-        );
+        let store_main = {
+            let mailbox = store_mailbox.clone();
+            let flush_mailbox = flush_mailbox.clone();
+            let clock = clocks.store.clone();
+            move || in_store(|| store_thread::run(store, &mailbox, &flush_mailbox, &clock))
+        };
         let wal_main = {
             let mailbox = wal_mailbox.clone();
-            let inbox = inbox.clone();
             let clock = clocks.wal.clone();
             let timer = clocks.wal_write.clone();
-            move || run_wal(mailbox, inbox, clock, timer)
+            move || run_wal(mailbox, clock, timer)
         };
         let flush_main = {
             let mailbox = flush_mailbox.clone();
             let store_mailbox = store_mailbox.clone();
             let timer = clocks.flush_write.clone();
-            move || in_store(|| flush_thread::run(&*backend, &mailbox, &store_mailbox, &timer))
+            move || {
+                in_store(|| flush_thread::run(&*backend, &*host, &mailbox, &store_mailbox, &timer))
+            }
         };
 
         let handles = vec![
             spawn("wal", inbox, wal_main),
-            spawn("store", inbox, move || in_store(|| store_thread.run())),
+            spawn("store", inbox, store_main),
             spawn("flush", inbox, flush_main),
         ];
         Threads { wal: wal_mailbox, store: store_mailbox, flush: flush_mailbox, handles }
@@ -106,12 +92,15 @@ impl Drop for Threads {
     fn drop(&mut self) {
         self.wal.close();
         self.store.close();
-        self.flush.close();
 
+        // The store thread may still send a last task to the flush thread. A thread that has
+        // panicked has reported it already.
+        let flush_thread = self.handles.pop();
         for handle in self.handles.drain(..) {
-            // A thread that has panicked has reported it already.
             let _ = handle.join();
         }
+        self.flush.close();
+        let _ = flush_thread.map(JoinHandle::join);
     }
 }
 
@@ -141,7 +130,7 @@ struct PanicGuard {
 impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.inbox.send(ThreadReport::Failed(ThreadError::Panicked { thread: self.name }));
+            self.inbox.send(StorageReport::Failed(StorageError::Panicked { thread: self.name }));
         }
     }
 }

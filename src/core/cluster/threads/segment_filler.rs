@@ -10,15 +10,44 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use solder_base::system;
+use solder_engine::storage::wal_worker::{SegmentFiller, WalJob};
 use solder_wal::PendingSegment;
 
 use super::flush_thread::yield_disk;
 use super::mailbox::Mailbox;
-use super::wal_thread::WalJob;
+
+/// Starts a thread for each segment.
+pub(super) struct FillerThreads {
+    /// Gets a ping when a thread ends, or if it cannot start.
+    wal: Arc<Mailbox<WalJob>>,
+    running: Option<FillerThread>,
+}
+
+impl FillerThreads {
+    pub(super) fn new(wal: Arc<Mailbox<WalJob>>) -> FillerThreads {
+        FillerThreads { wal, running: None }
+    }
+}
+
+impl SegmentFiller for FillerThreads {
+    fn start(&mut self, segment: PendingSegment) {
+        self.running = Some(FillerThread::start(segment, &self.wal));
+    }
+
+    fn is_done(&self) -> bool {
+        self.running.as_ref().is_some_and(|thread| thread.flags.is_done.load(Ordering::Acquire))
+    }
+
+    fn finish(&mut self) -> Option<bool> {
+        let mut thread = self.running.take()?;
+        thread.flags.is_urgent.store(true, Ordering::Relaxed);
+        Some(thread.join())
+    }
+}
 
 /// Dropping this stops and joins the thread, so that another process never finds a file that is
 /// still being written.
-pub(super) struct SegmentFiller {
+struct FillerThread {
     flags: Arc<FillerFlags>,
     /// Returns whether the segment was created.
     thread: Option<JoinHandle<bool>>,
@@ -32,9 +61,8 @@ struct FillerFlags {
     is_done: AtomicBool,
 }
 
-impl SegmentFiller {
-    /// Starts the thread. `wal` receives `WalJob::Filled` when it ends, or if it cannot start.
-    pub(super) fn start(segment: PendingSegment, wal: Arc<Mailbox<WalJob>>) -> SegmentFiller {
+impl FillerThread {
+    fn start(segment: PendingSegment, wal: &Arc<Mailbox<WalJob>>) -> FillerThread {
         let flags = Arc::new(FillerFlags::default());
         let work = {
             let flags = flags.clone();
@@ -44,20 +72,10 @@ impl SegmentFiller {
 
         let thread = thread::Builder::new().name("fill".into()).spawn(work).ok();
         if thread.is_none() {
-            report_done(&flags, &wal);
+            report_done(&flags, wal);
         }
 
-        SegmentFiller { flags, thread }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.flags.is_done.load(Ordering::Acquire)
-    }
-
-    /// Tells the thread to stop pausing and waits for it. Returns whether the segment was created.
-    pub(super) fn finish(mut self) -> bool {
-        self.flags.is_urgent.store(true, Ordering::Relaxed);
-        self.join()
+        FillerThread { flags, thread }
     }
 
     fn join(&mut self) -> bool {
@@ -68,7 +86,7 @@ impl SegmentFiller {
     }
 }
 
-impl Drop for SegmentFiller {
+impl Drop for FillerThread {
     fn drop(&mut self) {
         self.flags.is_cancelled.store(true, Ordering::Relaxed);
         self.join();
@@ -95,5 +113,5 @@ fn fill(segment: PendingSegment, flags: &FillerFlags, wal: &Mailbox<WalJob>) -> 
 
 fn report_done(flags: &FillerFlags, wal: &Mailbox<WalJob>) {
     flags.is_done.store(true, Ordering::Release);
-    wal.send(WalJob::Filled);
+    wal.send(WalJob::Ping);
 }

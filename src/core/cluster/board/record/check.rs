@@ -7,7 +7,7 @@ use solder_base::system::{rename_durably, write_atomic};
 
 use super::{CheckedFile, KINDS, Kind, create_dir, list, migrate};
 use crate::board::checksum_line::{self, Integrity};
-use crate::board::repair_log::RepairLog;
+use solder_engine::storage::repair_log::RepairLog;
 
 /// Replaces a file whose loss has been reported. Its reader still finds it damaged, but the next
 /// start does not count the same damage again.
@@ -88,7 +88,7 @@ mod tests {
 
     /// Returns the number of repaired files.
     fn run_check(dir: &Path) -> usize {
-        let repairs = RepairLog::load(dir, 1);
+        let repairs = RepairLog::load(crate::board::host::BoardHost::new(dir), 1);
         check(dir, &repairs, true);
         assert_eq!(repairs.unrepaired_file.get(), None);
         repairs.get().repaired.len()

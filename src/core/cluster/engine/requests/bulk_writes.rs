@@ -21,8 +21,8 @@ use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
 use solder_base::types::Error;
 
-use crate::engine::Engine;
-use crate::threads::flush_scheduler::has_space_for_bulk_write;
+use crate::engine::EngineHandle;
+use solder_engine::storage::flush_scheduler::has_space_for_bulk_write;
 
 /// Enough to keep a Wi-Fi link or an SD card busy. A larger write is in flight alone.
 const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
@@ -71,7 +71,7 @@ impl BulkWrites {
     /// Runs `write`, which proposes a command of this size, when its turn has come.
     pub(super) async fn schedule<T>(
         &self,
-        engine: &Engine,
+        engine: &EngineHandle,
         bytes: usize,
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
@@ -84,19 +84,20 @@ impl BulkWrites {
         let started = Instant::now();
         let result = write.await;
 
-        let pause = self.next_pause(bytes, started.elapsed(), engine.view().storage.small_entries);
+        let pause =
+            self.next_pause(bytes, started.elapsed(), engine.status().storage.small_entries);
         self.extend_pause(pause);
         result
     }
 
-    async fn wait_for_turn(&self, engine: &Engine, bytes: usize) -> BudgetPermit {
+    async fn wait_for_turn(&self, engine: &EngineHandle, bytes: usize) -> BudgetPermit {
         let BulkWrites { in_flight, paused_until, .. } = self;
         let permit = in_flight.acquire(bytes).await;
         Timer::at(paused_until.get()).await;
 
         let max_bytes = engine.options.storage.store.pending_bytes_max;
         let has_space = || {
-            let pending_bytes = engine.view().storage.usage.size().pending_bytes;
+            let pending_bytes = engine.status().storage.pending_bytes;
             has_space_for_bulk_write(max_bytes, pending_bytes, in_flight.used() as u64)
         };
         engine.wait_until(has_space).await;

@@ -6,11 +6,9 @@ use std::time::Instant;
 use async_io::Timer;
 use solder_base::types::{Error, Revision};
 use solder_mvcc::store::{CheckSource, RevisionHash, SliceLimits};
-use solder_replica::DigestScope;
 
-use crate::engine::{Engine, EngineRequest};
-use crate::threads::store_thread::StoreJob;
-use crate::threads::wal_thread::WalJob;
+use crate::engine::EngineHandle;
+use solder_engine::storage::wal_worker::WalJob;
 
 /// Requests wait while a slice is read: about 25 pages, which may be scattered over an SD card.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1024, bytes: 64 << 10 };
@@ -24,7 +22,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// Reads all of the store or the WAL, in the background.
 #[derive(Clone, Copy)]
 pub(crate) struct StorageChecks<'a> {
-    pub(super) engine: &'a Engine,
+    pub(super) engine: &'a EngineHandle,
 }
 
 impl StorageChecks<'_> {
@@ -53,63 +51,32 @@ impl StorageChecks<'_> {
     }
 
     pub(crate) async fn check_wal(self) {
-        let finished = || self.engine.view().storage.wal_checks;
+        let finished = || self.engine.status().storage.wal_checks;
         let before = finished();
         self.engine.workers.threads.wal.send(WalJob::Check);
         self.engine.wait_on_ticks(|| finished() > before).await;
     }
 
     pub(crate) fn count(self) {
-        self.engine.with_state(|state| state.metrics.storage_checks += 1);
-    }
-
-    /// Lets the store delete its damaged database before the copy is complete.
-    pub(crate) fn free_damaged_database(self) {
-        self.engine.submit(EngineRequest::Store(StoreJob::FreeDamaged));
-    }
-
-    /// A background task that computes the checksum of all keys after each compaction. That also
-    /// checks the store, so a damaged member is never compared.
-    pub(crate) async fn compute_checksums(self) {
-        loop {
-            let revision = self.engine.next_comparison.get().await;
-            if !self.engine.view().has_others() {
-                // The store thread acts on any damage.
-                let _ = self.check_store(CheckSource::Cache).await;
-                continue;
-            }
-
-            match self.hash_kv(revision).await {
-                Ok(RevisionHash { hash, revision, compact_revision: compacted }) => {
-                    let subject = DigestScope::Keys { revision, compacted };
-                    self.engine.with_policies(|policies, view| {
-                        policies.conflicts.record_key_checksum(view, subject, hash)
-                    });
-                    self.engine.schedule_turn();
-                }
-                Err(error) => {
-                    log::debug!("cannot compare the keys at revision {revision}: {error}")
-                }
-            }
-        }
+        self.engine.with_engine(|engine| engine.counters().storage_checks += 1);
     }
 
     /// The hash of all keys at `revision`, or at the current revision if it is 0. The keys are
     /// read in slices, so that writes can be applied in between. A *pin* keeps compaction from
     /// removing the revision in the meantime.
     pub(crate) async fn hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
-        let begin = self.engine.query_linearizable(move |store_thread| {
-            let cursor = store_thread.store().hash_at(revision)?;
-            let pin = store_thread.pin(cursor.pinned());
+        let begin = self.engine.query_linearizable(move |store_worker| {
+            let cursor = store_worker.store().hash_at(revision)?;
+            let pin = store_worker.pin(cursor.pinned());
             Ok((cursor, pin))
         });
         let (mut cursor, mut pin) = begin.await?;
 
         // The cursor and the pin move to the store thread and back for each slice.
         loop {
-            let read_next = self.engine.scan(move |store_thread| {
-                store_thread.touch(&pin)?;
-                let hash = store_thread.store().hash(&mut cursor, HASH_SLICE_LIMITS)?;
+            let read_next = self.engine.scan(move |store_worker| {
+                store_worker.touch(&pin)?;
+                let hash = store_worker.store().hash(&mut cursor, HASH_SLICE_LIMITS)?;
                 Ok((cursor, pin, hash))
             });
 

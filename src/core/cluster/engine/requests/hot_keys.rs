@@ -6,10 +6,11 @@
 //! for Raft's confirmation, like a read from the store.
 
 use solder_base::types::{Error, KeyRev, RangeAt, RangeRequest};
+use solder_engine::Engine;
 use solder_mvcc::store::RangeSlice;
 
 use super::range::CursorBuilder;
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 /// The result of looking for a key in the cache.
 pub(super) enum HotKeyRead {
@@ -25,7 +26,7 @@ pub(super) enum HotKeyRead {
 
 /// Reads from the cache if possible. A `serializable` read does not ask Raft.
 pub(super) async fn read_hot_key(
-    engine: &Engine,
+    engine: &EngineHandle,
     request: &RangeRequest,
     serializable: bool,
     build_cursor: CursorBuilder,
@@ -33,7 +34,7 @@ pub(super) async fn read_hot_key(
     engine.check_serving()?;
     let miss = HotKeyRead::Miss { needs_raft: !serializable };
     let Some(hit) = find_hot_key(engine, request, build_cursor) else { return Ok(miss) };
-    if serializable || engine.view().can_read_locally() {
+    if serializable || engine.read(Engine::can_read_locally) {
         return Ok(hit);
     }
 
@@ -47,17 +48,17 @@ pub(super) async fn read_hot_key(
 }
 
 fn find_hot_key(
-    engine: &Engine,
+    engine: &EngineHandle,
     request: &RangeRequest,
     build_cursor: CursorBuilder,
 ) -> Option<HotKeyRead> {
     // Until the log is replayed, the store is older than it was before the restart.
-    let view = engine.view();
-    if view.replay_progress().is_some() {
+    let status = engine.status();
+    if status.storage.replay_progress.is_some() {
         return None;
     }
 
-    let revision = view.revision();
+    let revision = status.data.revision;
     let slice = engine.workers.hot_keys.read(request, revision)?;
 
     // The cache also has Solder's internal keys. A client gets no cursor for those, and then

@@ -9,12 +9,12 @@ use solder_base::types::{
 };
 use solder_mvcc::store::{RangeCursor, RevRecord};
 
-use crate::engine::{Engine, RangeReader};
+use crate::engine::{EngineHandle, RangeReader};
 
 /// Reads that include the hidden keys, and writes on behalf of Solder itself.
 #[derive(Clone, Copy)]
 pub(crate) struct InternalKeys<'a> {
-    pub(super) engine: &'a Rc<Engine>,
+    pub(super) engine: &'a Rc<EngineHandle>,
 }
 
 impl InternalKeys<'_> {

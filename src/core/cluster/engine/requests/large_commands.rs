@@ -6,7 +6,7 @@
 
 use solder_base::types::{ClusterChange, Command, Error, limits};
 
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 
 /// The disk space that is set aside for writes only covers commands of the default size. A large
 /// command needs this multiple of its size: for two WAL segments of up to twice its size, and for
@@ -15,7 +15,7 @@ const FREE_SPACE_FACTOR: u64 = 6;
 
 /// Returns once the large `command`, whose encoded size is `bytes`, may be proposed.
 pub(super) async fn prepare_large(
-    engine: &Engine,
+    engine: &EngineHandle,
     command: &Command,
     bytes: u64,
 ) -> Result<(), Error> {
@@ -39,11 +39,11 @@ pub(super) async fn prepare_large(
     Ok(())
 }
 
-async fn raise_to_large_level(engine: &Engine) -> Result<(), Error> {
+async fn raise_to_large_level(engine: &EngineHandle) -> Result<(), Error> {
     // This board may not know yet that a member has joined.
     engine.read_barrier().await?;
 
-    let is_supported = || engine.view().common_level() >= Command::LARGE_LEVEL;
+    let is_supported = || engine.status().common_level() >= Command::LARGE_LEVEL;
     if !engine.wait_with_timeout(engine.timing().calls().quorum, is_supported).await {
         return Err(Error::LargeRequestUnsupported);
     }

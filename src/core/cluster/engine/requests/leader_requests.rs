@@ -14,10 +14,11 @@ use std::time::Duration;
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::{Error, LeaseId};
+use solder_engine::Engine;
+use solder_raft::Node;
 use solder_replica::{PeerRequest, PeerResponse};
 
 use super::PeerCalls;
-use crate::engine::policy::Policies;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -81,12 +82,11 @@ impl PeerCalls<'_> {
                 self.engine.leases().time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
             }
             PeerRequest::Roles => {
-                let Policies { autopilot, link_reports, .. } = &*self.engine.policies();
-                let reasons = autopilot.role_reasons(&self.engine.view(), link_reports);
+                let reasons = self.engine.read(Engine::role_reasons);
                 reasons.map(PeerResponse::Roles).ok_or(Error::NotLeader)
             }
-            PeerRequest::Positions if self.engine.view().is_leader() => {
-                Ok(PeerResponse::Positions(self.engine.raft().replication_statuses()))
+            PeerRequest::Positions if self.engine.status().is_leader => {
+                Ok(PeerResponse::Positions(self.engine.read_raft(Node::replication_statuses)))
             }
             _ => Err(Error::NotLeader),
         }

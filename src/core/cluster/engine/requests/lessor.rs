@@ -10,35 +10,37 @@
 //!
 //! These methods accept any lease, including those that are hidden from clients.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use solder_base::types::{Command, Error, LeaseId};
+use solder_engine::Engine;
 use solder_mvcc::lease::{Lessor, Renewal};
+use solder_raft::Node;
 use solder_replica::{PeerRequest, PeerResponse};
 
-use crate::engine::{Engine, EngineRequest};
+use crate::engine::EngineHandle;
+use solder_engine::Request;
 
 /// Grants, renews and looks up leases.
 #[derive(Clone, Copy)]
 pub(crate) struct LeaseRequests<'a> {
-    pub(super) engine: &'a Engine,
+    pub(super) engine: &'a EngineHandle,
 }
 
 impl LeaseRequests<'_> {
     /// The TTL that a lease gets if `ttl_s` is requested.
     pub(crate) fn granted_ttl_s(self, ttl_s: i64) -> i64 {
-        self.engine.state().leases.lessor.granted_ttl_s(ttl_s)
+        self.with_lessor(|lessor, _| lessor.granted_ttl_s(ttl_s))
     }
 
     /// All leases that this member knows.
     pub(crate) fn ids(self) -> Vec<LeaseId> {
-        self.engine.state().leases.lessor.ids()
+        self.with_lessor(|lessor, _| lessor.ids())
     }
 
     /// The remaining time and the granted TTL of a lease, according to this member's lessor.
     pub(crate) fn local_time_to_live(self, id: LeaseId) -> Option<(Duration, i64)> {
-        let leases = &self.engine.state().leases;
-        leases.lessor.time_to_live(id, leases.now())
+        self.with_lessor(|lessor, now| lessor.time_to_live(id, now))
     }
 
     /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no
@@ -110,7 +112,7 @@ impl LeaseRequests<'_> {
             return Ok(Vec::new());
         }
         self.engine.check_intact()?;
-        self.engine.check_no_conflict()?;
+        self.engine.read(Engine::check_no_conflict)?;
 
         let requests: Vec<PeerRequest> = ids.iter().copied().map(request).collect();
         self.engine.peer_calls().call_leader_batch(&requests).await
@@ -122,14 +124,15 @@ impl LeaseRequests<'_> {
         id: LeaseId,
     ) -> Result<Option<(i64, i64)>, Error> {
         // As in etcd, the leader responds without contacting the other members.
-        if !self.engine.view().is_leader() || !self.is_lessor_promoted() {
+        if !self.engine.status().is_leader || !self.is_lessor_promoted() {
             self.confirm_leadership().await?;
         }
 
         // A follower can apply a grant, and tell its client, before the leader has applied it.
-        let commit = self.engine.raft().commit();
+        let commit = self.engine.read_raft(Node::commit);
         let is_known = || {
-            self.engine.raft().applied_index() >= commit || self.local_time_to_live(id).is_some()
+            self.engine.read_raft(Node::applied_index) >= commit
+                || self.local_time_to_live(id).is_some()
         };
         self.engine.with_request_timeout(self.engine.wait_until(is_known)).await?;
 
@@ -146,17 +149,16 @@ impl LeaseRequests<'_> {
     ) -> Result<Vec<Option<i64>>, Error> {
         loop {
             self.confirm_leadership().await?;
-            let Renewals { ttls, expiring, checkpoint } = self.engine.with_state(|state| {
-                let now = state.leases.now();
-                Renewals::attempt(&mut state.leases.lessor, ids, now)
-            })?;
+            let Renewals { ttls, expiring, checkpoint } =
+                self.with_lessor(|lessor, now| Renewals::attempt(lessor, ids, now))?;
 
             if let Some(command) = checkpoint {
-                self.engine.request(|slot| EngineRequest::Lease(command, slot)).await?;
+                self.engine.request(|slot| Request::Lease(command, slot)).await?;
             }
             if expiring.is_empty() {
                 let renewed = ttls.iter().flatten().count();
-                self.engine.with_state(|state| state.metrics.lease_renewals += renewed as u64);
+                self.engine
+                    .with_engine(|engine| engine.counters().lease_renewals += renewed as u64);
                 return Ok(ttls);
             }
 
@@ -168,25 +170,32 @@ impl LeaseRequests<'_> {
 
     /// Confirms that this member is the leader, then waits until its lessor is promoted.
     pub(super) async fn confirm_leadership(self) -> Result<(), Error> {
-        if !self.engine.view().is_leader() {
+        if !self.engine.status().is_leader {
             return Err(Error::NotLeader);
         }
         self.engine.read_barrier().await?;
 
         let decided =
-            self.engine.wait_until(|| !self.engine.view().is_leader() || self.is_lessor_promoted());
+            self.engine.wait_until(|| !self.engine.status().is_leader || self.is_lessor_promoted());
         self.engine.with_request_timeout(decided).await?;
 
         if self.is_lessor_promoted() { Ok(()) } else { Err(Error::NotLeader) }
     }
 
     fn is_lease_expiring(self, id: LeaseId) -> bool {
-        let leases = &self.engine.state().leases;
-        leases.lessor.is_expiring(id, leases.now())
+        self.with_lessor(|lessor, now| lessor.is_expiring(id, now))
     }
 
     fn is_lessor_promoted(self) -> bool {
-        self.engine.state().leases.lessor.leader_term().is_some()
+        self.with_lessor(|lessor, _| lessor.leader_term().is_some())
+    }
+
+    /// `action` also gets the time on the lessor's clock.
+    fn with_lessor<T>(self, action: impl FnOnce(&mut Lessor, Duration) -> T) -> T {
+        self.engine.with_engine(|engine| {
+            let now = engine.uptime(Instant::now());
+            action(engine.lessor(), now)
+        })
     }
 }
 

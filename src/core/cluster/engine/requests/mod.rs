@@ -1,6 +1,6 @@
 //! What other tasks can ask of the engine. This code runs in the caller's task, between turns.
 //!
-//! `Engine` itself has the two basic requests: `proposals` and `queries`. Everything else is built
+//! `EngineHandle` itself has the two basic requests: `proposals` and `queries`. Everything else is built
 //! on those, and has its own type or functions.
 
 pub(super) mod bulk_writes;
@@ -13,7 +13,6 @@ mod lessor;
 pub(super) mod peer_calls;
 pub(crate) mod proposals;
 mod queries;
-pub(crate) mod quotas;
 pub(crate) mod range;
 pub(crate) mod serializable_txn;
 pub(super) mod trace;
@@ -25,9 +24,9 @@ use self::checks::StorageChecks;
 use self::internal_keys::InternalKeys;
 use self::lessor::LeaseRequests;
 use self::peer_calls::PeerCalls;
-use super::Engine;
+use super::EngineHandle;
 
-impl Engine {
+impl EngineHandle {
     pub(crate) fn checks(&self) -> StorageChecks<'_> {
         StorageChecks { engine: self }
     }

@@ -18,8 +18,9 @@ use solder_base::types::NodeId;
 use solder_peer::PeerEvent;
 use solder_replica::{PeerMessage, PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};
 
-use crate::engine::{Engine, EngineRequest, OnDrop};
-use crate::threads::oneshot::Slot;
+use crate::engine::{EngineHandle, OnDrop};
+use solder_engine::Request;
+use solder_engine::storage::oneshot::Slot;
 
 /// The maximum number of incoming requests that are queued or in progress, about 1 KB each. Further
 /// requests are dropped, and their senders retry.
@@ -92,7 +93,7 @@ impl PeerRpcs {
 /// Sends requests to other members, and serves their requests.
 #[derive(Clone, Copy)]
 pub(crate) struct PeerCalls<'a> {
-    pub(super) engine: &'a Engine,
+    pub(super) engine: &'a EngineHandle,
 }
 
 impl PeerCalls<'_> {
@@ -114,11 +115,11 @@ impl PeerCalls<'_> {
             return self.exchange(to, requests).await;
         }
 
-        let leader = self.engine.view().leader();
+        let leader = self.engine.status().leader;
         let mut responses = Vec::new();
         for part in requests.chunks(BATCHED_MAX) {
             let _permit = self.engine.budgets.batched_rpcs.acquire(part.len()).await;
-            if self.engine.view().leader() != leader {
+            if self.engine.status().leader != leader {
                 return None;
             }
             responses.append(&mut self.exchange(to, part).await?);
@@ -144,9 +145,9 @@ impl PeerCalls<'_> {
             Some(responses)
         };
 
-        let leader = self.engine.view().leader();
+        let leader = self.engine.status().leader;
         let leader_changed =
-            returning(self.engine.wait_until(|| self.engine.view().leader() != leader), None);
+            returning(self.engine.wait_until(|| self.engine.status().leader != leader), None);
         within(self.engine.timing().calls().peer_call, or(responses, leader_changed)).await?
     }
 
@@ -165,7 +166,7 @@ impl PeerCalls<'_> {
 
         let from = self.engine.id();
         let message = PeerMessage::Request { from, to, number: request_id, request };
-        self.engine.submit(EngineRequest::SendToPeer(message));
+        self.engine.submit(Request::SendToPeer(message));
 
         async move {
             let _guard = guard;
@@ -209,7 +210,7 @@ impl PeerCalls<'_> {
         if has_own_timeout || started_at.elapsed() < self.engine.timing().request_timeout {
             let message =
                 PeerMessage::Response { from: self.engine.id(), to: from, number, response };
-            self.engine.submit(EngineRequest::SendToPeer(message));
+            self.engine.submit(Request::SendToPeer(message));
         }
     }
 }

@@ -1,25 +1,24 @@
 //! Checks commands and membership changes, and proposes them to Raft.
 //!
 //! A cluster is *forming* until all its founding boards have joined. The *auth revision* changes
-//! whenever users or roles change. The *reserve* is what this member may write for devices beyond
-//! the store's quota.
+//! whenever users or roles change. The *reserve* is what this member may write beyond the
+//! store's quota.
 
 use std::mem;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use solder_base::signal::within;
 use solder_base::types::{
     Bytes, Command, Error, MembershipChange, NodeId, OpOutcome, Outcome, ReservePurpose, TxnOp,
     TxnRequest, limits,
 };
+use solder_engine::{Control, Engine, command_name, needs_quota};
 use solder_mvcc::store;
 
 use super::large_commands::prepare_large;
-use super::quotas::check_quota;
-use crate::engine::names::command_name;
-use crate::engine::policy::formation;
-use crate::engine::{Applied, Engine, EngineRequest, Proposer};
-use crate::threads::flush_scheduler::BULK_WRITE_BYTES;
+use crate::engine::EngineHandle;
+use solder_engine::storage::flush_scheduler::BULK_WRITE_BYTES;
+use solder_engine::{Applied, Proposer, Request};
 
 /// How long a write waits for missing founding boards. It is short, so that the client receives an
 /// error with the number of missing boards before its own timeout.
@@ -51,7 +50,7 @@ impl Authority {
     }
 }
 
-impl Engine {
+impl EngineHandle {
     /// Proposes a client's command. Changes to keys or leases wait until the cluster has formed, so
     /// that no acknowledged write exists on only one founding board.
     pub(crate) async fn propose_as_client(
@@ -64,7 +63,7 @@ impl Engine {
 
             // Fail early, because a board with a full disk may never receive the entries that
             // `wait_formed` waits for.
-            if needs_quota(command) && !self.view().has_disk_space() {
+            if needs_quota(command) && !self.status().has_disk_space() {
                 return Err(Error::NoSpace);
             }
             self.wait_formed().await?;
@@ -98,11 +97,13 @@ impl Engine {
         let data = self.encode(command, auth_revision);
 
         // etcd checks the quota before anything else.
-        if needs_quota(command) {
-            check_quota(self, command, data.len() as u64).await?;
+        let bytes = data.len() as u64;
+        if !self.read(|engine| engine.check_quota(command, bytes))? {
+            // Boxed, because few writes get here.
+            Box::pin(self.request(|slot| Request::EnforceQuota(bytes, slot))).await?;
         }
 
-        self.propose_encoded(command, data).await
+        self.propose_encoded(command, data, None).await
     }
 
     /// Encodes a command. The auth revision is included only if every member's version can decode
@@ -131,43 +132,30 @@ impl Engine {
         // cluster with mixed versions agrees on the result.
         let command = Command::Txn(nest(txn));
         let data = self.encode(&command, authority.auth_revision());
-        let bytes = data.len() as u64;
-
-        let is_allowed = self
-            .with_policies(|policies, view| policies.quotas.spend_reserve(view, purpose, bytes));
-        if !is_allowed {
-            return Err(Error::NoSpace);
-        }
-
-        let result = self.propose_encoded(&command, data).await;
-        match result {
-            Ok(applied) => Ok(applied.map(unnest)),
-            Err(error) => {
-                if is_refundable(&error) {
-                    self.policies_mut().quotas.refund_reserve(purpose, bytes);
-                }
-                Err(error)
-            }
-        }
+        let applied = self.propose_encoded(&command, data, Some(purpose)).await?;
+        Ok(applied.map(unnest))
     }
 
-    pub(super) async fn propose_encoded(
+    async fn propose_encoded(
         &self,
         command: &Command,
         data: Bytes,
+        reserve: Option<ReservePurpose>,
     ) -> Result<Applied, Error> {
-        self.check_no_conflict()?;
         store::check(command)?;
         if data.len() > limits::COMMAND_BYTES_MAX || command.level() == Command::LARGE_LEVEL {
             // Boxed, because few commands are large.
             Box::pin(prepare_large(self, command, data.len() as u64)).await?;
-        } else if !self.view().is_supported_by_all(command) {
+        } else if !self.status().is_supported_by_all(command) {
             return Err(Error::NotCapable);
         }
 
         let name = command_name(command);
         let bytes = data.len();
-        let write = self.request(|slot| EngineRequest::Propose(data, Proposer::new(name, slot)));
+        let write = self.request(|slot| {
+            let proposer = Proposer::new(name, slot, Instant::now());
+            Request::Propose(data, proposer.with_reserve(reserve, bytes as u64))
+        });
         if bytes < BULK_WRITE_BYTES {
             return write.await;
         }
@@ -184,26 +172,26 @@ impl Engine {
             return Err(Error::NoLeader);
         }
 
-        let proposer = |slot| Proposer::new("membership change", slot);
-        self.request(|slot| EngineRequest::ChangeMembers(change, info, proposer(slot))).await?;
+        let proposer = |slot| Proposer::new("membership change", slot, Instant::now());
+        self.request(|slot| Request::ChangeMembers(change, info, proposer(slot))).await?;
         Ok(())
     }
 
     /// Starts a transfer of leadership. `None` means to any other voter.
     pub(crate) async fn begin_leader_transfer(&self, to: Option<NodeId>) -> Result<(), Error> {
-        self.request(|slot| EngineRequest::TransferLeader(to, slot)).await
+        self.request(|slot| Request::TransferLeader(to, slot)).await
     }
 
     /// Waits briefly until all founding boards have joined. Fails with `StillForming` if some are
     /// still missing.
     async fn wait_formed(&self) -> Result<(), Error> {
         // A board that has just joined may not know yet that the cluster is still forming.
-        if !self.policies().formation.is_known(&self.view()) {
+        if !self.status().knows_formation {
             self.read_barrier().await?;
-            self.policies_mut().formation.on_up_to_date();
+            self.control(Control::UpToDate);
         }
 
-        let missing_boards = || formation::missing_boards(&self.view());
+        let missing_boards = || self.read(Engine::missing_boards);
         if missing_boards().is_none() {
             return Ok(());
         }
@@ -216,19 +204,6 @@ impl Engine {
             None => Ok(()),
         }
     }
-}
-
-/// Returns whether a write from the reserve is known to have stored nothing. After a timeout, for
-/// example, it may still be applied.
-fn is_refundable(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::NoSpace
-            | Error::Corrupt
-            | Error::NotReady
-            | Error::TooManyRequests
-            | Error::LeaseNotFound
-    )
 }
 
 /// Wraps each branch of `txn` in an unconditional transaction.
@@ -249,15 +224,6 @@ fn unnest(mut outcome: Outcome) -> Outcome {
         txn.parts = parts;
     }
     outcome
-}
-
-/// The commands that etcd checks against the quota: puts, transactions with a put, new leases.
-fn needs_quota(command: &Command) -> bool {
-    match command {
-        Command::Put(_) | Command::LeaseGrant { .. } => true,
-        Command::Txn(txn) => txn.has_put(),
-        _ => false,
-    }
 }
 
 /// Returns whether the command changes clients' data.

@@ -5,50 +5,51 @@
 
 use solder_base::budget::BudgetPermit;
 use solder_base::types::Error;
+use solder_engine::Engine;
 use solder_mvcc::store::ReadError;
 
 use super::range::reserve;
-use crate::engine::{Engine, EngineRequest};
-use crate::threads::defragment::DefragmentError;
-use crate::threads::oneshot::{self, StoreReply};
-use crate::threads::store_thread::{StoreJob, StoreThread};
+use crate::engine::EngineHandle;
+use solder_engine::Request;
+use solder_engine::storage::defragment::DefragmentError;
+use solder_engine::storage::oneshot::{self, StoreReply};
+use solder_engine::storage::store_worker::{StoreJob, StoreWorker};
 
-impl Engine {
+impl EngineHandle {
     /// Runs a query on the store as it is now.
     pub(crate) async fn query<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+        work: impl FnOnce(&mut StoreWorker) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
         self.with_request_timeout(self.wait_replayed()).await?;
 
         let (query, reply) = oneshot::query(work);
-        self.submit(EngineRequest::ReadLocal(query));
+        self.submit(Request::ReadLocal(query));
         reply.get().await
     }
 
     /// Like `query`, but for a further slice of a long read. Other queries may overtake it.
     pub(crate) async fn scan<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+        work: impl FnOnce(&mut StoreWorker) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
 
         let (query, reply) = oneshot::query(work);
-        self.submit(EngineRequest::Store(StoreJob::Scan(query)));
+        self.submit(Request::Store(StoreJob::Scan(query)));
         reply.get().await
     }
 
     /// Like `query`, but only once the store has everything that was acknowledged before this call.
     pub(super) async fn query_linearizable<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+        work: impl FnOnce(&mut StoreWorker) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let _permit = self.query_permit().await?;
-        self.check_no_conflict()?;
 
         let (query, reply) = oneshot::query(work);
-        self.submit(EngineRequest::Read(query));
+        self.submit(Request::Read(query));
         reply.get().await
     }
 
@@ -71,21 +72,14 @@ impl Engine {
         self.check_intact()
     }
 
-    /// Fails while this member's data is in conflict with another member's.
-    pub(super) fn check_no_conflict(&self) -> Result<(), Error> {
-        let state = self.state();
-        state.policies.conflicts.check_no_conflict(&state.view)
-    }
-
     /// Waits until everything that was acknowledged before this call can be read here.
     pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
-        self.check_no_conflict()?;
-        self.request(EngineRequest::Barrier).await
+        self.request(Request::Barrier).await
     }
 
     /// Like `read_barrier`, but takes no turn of the engine if this is the only member.
     pub(crate) async fn catch_up(&self) -> Result<(), Error> {
-        if self.view().can_read_locally() {
+        if self.read(Engine::can_read_locally) {
             return Ok(());
         }
         self.read_barrier().await
@@ -93,7 +87,7 @@ impl Engine {
 
     /// Starts writing all pending changes to the database.
     pub(crate) fn flush(&self) {
-        self.submit(EngineRequest::Store(StoreJob::FlushAll));
+        self.submit(Request::Store(StoreJob::FlushAll));
     }
 
     pub(crate) async fn defragment(&self) -> Result<(), DefragmentError> {
@@ -102,7 +96,7 @@ impl Engine {
         }
 
         let reply = StoreReply::new();
-        self.submit(EngineRequest::Store(StoreJob::Defragment(reply.clone())));
+        self.submit(Request::Store(StoreJob::Defragment(reply.clone())));
         reply.get().await?
     }
 }

@@ -30,9 +30,9 @@ use solder_mvcc::store::{
 };
 
 use super::hot_keys::{HotKeyRead, read_hot_key};
-use crate::engine::Engine;
-use crate::threads::pins::HistoryPin;
-use crate::threads::store_thread::StoreThread;
+use crate::engine::EngineHandle;
+use solder_engine::storage::pins::HistoryPin;
+use solder_engine::storage::store_worker::StoreWorker;
 
 /// The size of a slice: small enough that applying never waits long for it, and that a thousand of
 /// them fit in memory.
@@ -65,7 +65,7 @@ pub(super) type CursorBuilder = fn(RangeAt) -> Result<RangeCursor, Error>;
 
 /// A range that is being read, in slices of about 64 KiB. A large value makes its slice larger.
 pub struct RangeReader {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     range: RangeAt,
     revision: Revision,
     /// The first slice, until `next` returns it.
@@ -113,7 +113,7 @@ impl SliceRead<Box<FirstSlice>> {
 impl RangeReader {
     /// Reads the first slice. A `serializable` read uses the local store without asking Raft.
     pub(crate) async fn begin(
-        engine: &Rc<Engine>,
+        engine: &Rc<EngineHandle>,
         request: RangeRequest,
         serializable: bool,
         build_cursor: CursorBuilder,
@@ -125,16 +125,16 @@ impl RangeReader {
         // reference counts.
         let first_slice_query = |bytes_max: u64| {
             let request = request.clone();
-            move |store_thread: &mut StoreThread| {
-                let range = store_thread.store().range_at(&request)?;
-                read_first(store_thread, range, build_cursor, bytes_max)
+            move |store_worker: &mut StoreWorker| {
+                let range = store_worker.store().range_at(&request)?;
+                read_first(store_worker, range, build_cursor, bytes_max)
             }
         };
 
         let query = || first_slice_query(unreserved_limit(engine));
         let initial = match cached {
             Ok(HotKeyRead::Hit { range, slice }) => {
-                engine.with_state(|state| state.metrics.cached_reads += 1);
+                engine.with_engine(|engine| engine.counters().cached_reads += 1);
                 Ok(SliceRead::cached(range, slice))
             }
             Ok(HotKeyRead::Miss { needs_raft: true }) => engine.query_linearizable(query()).await,
@@ -151,7 +151,7 @@ impl RangeReader {
 
     /// Performs steps 2 and 3 for the first slice. `reread` reads it again, however large it is.
     async fn new(
-        engine: &Rc<Engine>,
+        engine: &Rc<EngineHandle>,
         mut initial: SliceRead<Box<FirstSlice>>,
         reread: impl AsyncFnOnce() -> Result<SliceRead<Box<FirstSlice>>, Error>,
     ) -> Result<RangeReader, Error> {
@@ -230,7 +230,7 @@ impl RangeReader {
         remaining: Box<PinnedRangeCursor>,
         bytes_max: u64,
     ) -> Result<(SliceRead<RangeSlice>, Box<PinnedRangeCursor>), Error> {
-        self.engine.scan(move |store_thread| read_next(store_thread, remaining, bytes_max)).await
+        self.engine.scan(move |store_worker| read_next(store_worker, remaining, bytes_max)).await
     }
 
     /// Reads all remaining slices, and collects what `select` returns for their rows.
@@ -330,7 +330,7 @@ impl RangeReader {
 /// The largest slice that a read may return before it has a share. Returning the slice immediately
 /// saves a second read, but under load hundreds of slices would sit in memory while they wait for
 /// their shares.
-fn unreserved_limit(engine: &Engine) -> u64 {
+fn unreserved_limit(engine: &EngineHandle) -> u64 {
     let is_busy =
         engine.budgets.queries.used() >= EAGER_READS_MAX || engine.budgets.responses.has_waiters();
     if is_busy { UNRESERVED_BYTES } else { EAGER_BYTES_MAX }
@@ -338,7 +338,10 @@ fn unreserved_limit(engine: &Engine) -> u64 {
 
 /// Reserves memory for a response of this size. Returns `None` if the response is too small to
 /// count.
-async fn reserve_response(engine: &Engine, bytes: u64) -> Result<Option<BudgetPermit>, Error> {
+async fn reserve_response(
+    engine: &EngineHandle,
+    bytes: u64,
+) -> Result<Option<BudgetPermit>, Error> {
     if bytes <= UNRESERVED_BYTES {
         return Ok(None);
     }
@@ -355,20 +358,20 @@ pub(super) async fn reserve(budget: &Rc<Budget>, bytes: u64) -> Result<BudgetPer
 
 /// Reads the first slice, and pins the revision if more slices follow.
 fn read_first(
-    store_thread: &mut StoreThread,
+    store_worker: &mut StoreWorker,
     range: RangeAt,
     build_cursor: CursorBuilder,
     bytes_max: u64,
 ) -> Result<SliceRead<Box<FirstSlice>>, ReadError> {
     let mut cursor = build_cursor(range.clone())?;
-    let revision = store_thread.store().revision();
-    let (bytes, slice) = store_thread.store().range_within(&mut cursor, SLICE_LIMITS, bytes_max)?;
+    let revision = store_worker.store().revision();
+    let (bytes, slice) = store_worker.store().range_within(&mut cursor, SLICE_LIMITS, bytes_max)?;
     let Some(slice) = slice else { return Ok(SliceRead { bytes, data: None }) };
 
     let remaining = if slice.end.is_some() {
         None
     } else {
-        let pin = store_thread.pin(revision_to_pin(cursor.at()));
+        let pin = store_worker.pin(revision_to_pin(cursor.at()));
         Some(Box::new(PinnedRangeCursor { cursor, pin }))
     };
 
@@ -379,14 +382,14 @@ fn read_first(
 /// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can
 /// be read again.
 fn read_next(
-    store_thread: &mut StoreThread,
+    store_worker: &mut StoreWorker,
     mut remaining: Box<PinnedRangeCursor>,
     bytes_max: u64,
 ) -> Result<(SliceRead<RangeSlice>, Box<PinnedRangeCursor>), ReadError> {
-    store_thread.touch(&remaining.pin)?;
+    store_worker.touch(&remaining.pin)?;
 
     let mut cursor = remaining.cursor.clone();
-    let (bytes, slice) = store_thread.store().range_within(&mut cursor, SLICE_LIMITS, bytes_max)?;
+    let (bytes, slice) = store_worker.store().range_within(&mut cursor, SLICE_LIMITS, bytes_max)?;
     if slice.is_some() {
         remaining.cursor = cursor;
     }
@@ -430,25 +433,25 @@ fn revision_to_pin(at: KeyRev) -> Revision {
     if at == KeyRev::end_of(at.main) { at.main } else { Revision(at.main.0 - 1) }
 }
 
-fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
-    let took = started_at.elapsed();
-    let slow = engine.with_policies(|policies, view| policies.slow_requests.record(view, took));
+fn log_if_slow(engine: &EngineHandle, started_at: Instant, range: &KeyRange) {
+    let now = Instant::now();
+    let slow = engine.with_engine(|engine| engine.record_read(now, started_at));
     let Some(suppressed) = slow else { return };
 
     log::warn!(
         "slow request: range {:?} to {:?} took {} ms to return its first results{suppressed}",
         range.key,
         range.range_end,
-        took.as_millis()
+        (now - started_at).as_millis()
     );
 }
 
 /// Reads a range for the response to a write, such as the keys that a delete has removed. The
 /// caller must still hold the write's `Applied`, which pins that history.
-pub(crate) async fn range_at(engine: &Rc<Engine>, at: RangeAt) -> Result<RangeReader, Error> {
+pub(crate) async fn range_at(engine: &Rc<EngineHandle>, at: RangeAt) -> Result<RangeReader, Error> {
     let first_slice_query = |bytes_max: u64| {
         let at = at.clone();
-        move |thread: &mut StoreThread| read_first(thread, at, RangeCursor::for_client, bytes_max)
+        move |thread: &mut StoreWorker| read_first(thread, at, RangeCursor::for_client, bytes_max)
     };
 
     let initial = engine.query(first_slice_query(unreserved_limit(engine))).await?;
@@ -459,12 +462,12 @@ pub(crate) async fn range_at(engine: &Rc<Engine>, at: RangeAt) -> Result<RangeRe
 /// Like `range_at`, but reads several small ranges completely, with one query and one share.
 /// Returns `None` if they must be read one by one.
 pub(crate) async fn small_ranges_at(
-    engine: &Rc<Engine>,
+    engine: &Rc<EngineHandle>,
     ranges: &[&RangeAt],
 ) -> Result<Option<(Vec<RangeSlice>, Option<BudgetPermit>)>, Error> {
     let read = |bytes_max: u64| {
         let ranges = ranges.iter().copied().cloned().collect();
-        engine.query(move |store_thread| read_batch(store_thread.store(), ranges, bytes_max))
+        engine.query(move |store_worker| read_batch(store_worker.store(), ranges, bytes_max))
     };
 
     let Some(initial) = read(unreserved_limit(engine)).await? else { return Ok(None) };
@@ -479,12 +482,12 @@ pub(crate) async fn small_ranges_at(
 /// Like `range_at`, but reads one record, such as the previous value of a put. A large record
 /// is returned with its memory share.
 pub(crate) async fn record_at(
-    engine: &Rc<Engine>,
+    engine: &Rc<EngineHandle>,
     at: KeyRev,
 ) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
     let read = |bytes_max: u64| {
-        engine.query(move |store_thread| {
-            let found = store_thread.store().record(at)?;
+        engine.query(move |store_worker| {
+            let found = store_worker.store().record(at)?;
             let bytes = found.as_ref().map_or(0, RevRecord::weight_bytes);
             let data = if bytes <= bytes_max { Some(found) } else { None };
             Ok(SliceRead { bytes, data })

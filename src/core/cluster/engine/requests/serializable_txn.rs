@@ -12,11 +12,12 @@ use solder_base::types::{
 use solder_mvcc::store::RecordRef;
 
 use super::range::range_at;
-use crate::engine::{Applied, Engine};
+use crate::engine::EngineHandle;
+use solder_engine::Applied;
 
 /// Every operation of `txn` must be a range.
 pub(crate) async fn serializable_txn(
-    engine: &Rc<Engine>,
+    engine: &Rc<EngineHandle>,
     txn: &TxnRequest,
 ) -> Result<Applied, Error> {
     check_visible(txn)?;
@@ -38,12 +39,12 @@ pub(crate) async fn serializable_txn(
     }
 
     let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, parts });
-    engine.with_state(|state| state.metrics.operations.record(&outcome));
-    Ok(Applied { outcome, _pin: Some(Rc::new(pin)) })
+    engine.with_engine(|engine| engine.counters().operations.record(&outcome));
+    Ok(Applied::pinned(outcome, pin))
 }
 
 async fn compares_hold(
-    engine: &Rc<Engine>,
+    engine: &Rc<EngineHandle>,
     compares: &[Compare],
     revision: Revision,
 ) -> Result<bool, Error> {
@@ -57,7 +58,7 @@ async fn compares_hold(
 
 /// A comparison holds if it holds for every key in its range.
 async fn compare_holds(
-    engine: &Rc<Engine>,
+    engine: &Rc<EngineHandle>,
     compare: &Compare,
     revision: Revision,
 ) -> Result<bool, Error> {

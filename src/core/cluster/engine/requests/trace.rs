@@ -1,20 +1,22 @@
-//! The client's side of a trace. `policy::traces` records it.
+//! The client's side of a trace. The engine records it.
 
 use std::rc::Rc;
+use std::time::Instant;
 
-use crate::engine::Engine;
-use crate::engine::policy::traces::SharedRecorder;
+use solder_engine::SharedRecorder;
+
+use crate::engine::EngineHandle;
 
 /// The trace of one request. Dropping it ends the recording.
 pub struct Trace {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     recorder: SharedRecorder,
 }
 
 impl Trace {
     /// Starts a trace. Returns `None` if too many requests are being traced.
-    pub(crate) fn start(engine: &Rc<Engine>) -> Option<Trace> {
-        let recorder = engine.with_policies(|policies, view| policies.traces.start(view))?;
+    pub(crate) fn start(engine: &Rc<EngineHandle>) -> Option<Trace> {
+        let recorder = engine.with_engine(|engine| engine.start_trace(Instant::now()))?;
         Some(Trace { engine: engine.clone(), recorder })
     }
 
@@ -30,12 +32,12 @@ impl Trace {
     /// Ends the timeline with the response, and returns its lines. The last line names the slowest
     /// stage.
     pub fn finish(&self, is_ok: bool) -> Vec<String> {
-        self.recorder.borrow_mut().finish(&self.engine.view(), is_ok)
+        self.engine.with_engine(|engine| engine.finish_trace(Instant::now(), &self.recorder, is_ok))
     }
 }
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        self.engine.policies_mut().traces.end(&self.recorder);
+        self.engine.with_engine(|engine| engine.drop_trace(&self.recorder));
     }
 }

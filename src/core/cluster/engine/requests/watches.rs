@@ -14,6 +14,7 @@
 
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::time::Instant;
 
 use solder_base::budget::BudgetPermit;
 #[cfg(feature = "grpc")]
@@ -27,10 +28,10 @@ use solder_mvcc::{
     watch::KeyInterest,
 };
 
-use crate::engine::watches::{WatchMessage, Watches};
-use crate::engine::{Engine, OnDrop};
+use crate::engine::{EngineHandle, OnDrop};
 #[cfg(feature = "grpc")]
-use crate::threads::watch_feed::read_remaining;
+use solder_engine::storage::watch_feed::read_remaining;
+use solder_engine::{WatchMessage, Watches};
 
 /// A message with fewer event bytes than this needs no share of the memory budget for events.
 const UNRESERVED_BYTES: u64 = 16 << 10;
@@ -44,22 +45,19 @@ type EventSize = fn(&RevRecord, Option<&RevRecord>) -> usize;
 
 /// The watches of one connection. Dropping the stream cancels them.
 pub struct WatchStream {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     stream: StreamId,
-    generation: u64,
+    /// `None` if the stream was opened during a repair, and so has ended already.
+    generation: Option<u64>,
 }
 
 impl WatchStream {
-    pub(crate) fn open(engine: &Rc<Engine>) -> WatchStream {
-        let stream = engine.with_state(|state| {
-            // A stream that is opened during a repair has ended already, and is never closed.
-            if state.view.is_repairing() { StreamId(0) } else { state.watches.hub.open_stream() }
+    pub(crate) fn open(engine: &Rc<EngineHandle>) -> WatchStream {
+        let (stream, generation) = engine.with_engine(|engine| match engine.watches() {
+            Some(watches) => (watches.hub.open_stream(), Some(watches.generation)),
+            None => (StreamId(0), None),
         });
-        WatchStream {
-            engine: engine.clone(),
-            stream,
-            generation: engine.state().watches.generation,
-        }
+        WatchStream { engine: engine.clone(), stream, generation }
     }
 
     /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier
@@ -76,7 +74,8 @@ impl WatchStream {
         if request.progress_notify.is_some() {
             // Update the hub's clock, so that the first interval starts now and not at the last
             // iteration (*turn*) of the engine's event loop.
-            self.engine.with_state(|state| state.watches.hub.advance(state.leases.now()));
+            let now = self.engine.read(|engine| engine.uptime(Instant::now()));
+            self.with_watches(|watches| watches.hub.advance(now));
             self.engine.schedule_turn();
         }
 
@@ -222,13 +221,11 @@ impl WatchStream {
     /// Calls `action`, and wakes the engine if the hub now needs to read history.
     /// Returns `None` if damage to the store has ended this stream.
     fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> Option<T> {
-        let state = &mut *self.engine.state.borrow_mut();
-        if state.view.is_repairing() || state.watches.generation != self.generation {
-            return None;
-        }
+        let mut engine = self.engine.engine.borrow_mut();
+        let watches = engine.watches().filter(|it| Some(it.generation) == self.generation)?;
 
-        let result = action(&mut state.watches);
-        if state.watches.hub.has_scan() {
+        let result = action(watches);
+        if watches.hub.has_scan() {
             self.engine.schedule_turn();
         }
         Some(result)

@@ -35,7 +35,7 @@ impl Joining {
                 continue;
             }
 
-            if self.engine.view().has_leader() {
+            if self.engine.status().has_leader() {
                 outage = None;
                 self.publish_if_moved(network, &mut previous_urls).await;
             } else {

@@ -38,8 +38,8 @@ impl Joining {
             Timer::after(CHECK_INTERVAL).await;
 
             let me = self.engine.id();
-            let can_admit = self.certificates.has_ca() && self.engine.view().is_voter(me);
-            let revision = self.engine.view().revision();
+            let can_admit = self.certificates.has_ca() && self.engine.status().is_voter(me);
+            let revision = self.engine.status().data.revision;
             let needs_read = can_admit && checked_revision != Some(revision);
             if needs_read && let Ok(has_open_token) = self.has_open_token().await {
                 has_invitation = has_open_token;

@@ -18,11 +18,11 @@ use async_io::Timer;
 use futures_lite::future;
 use solder_base::logging::RateLimit;
 use solder_base::types::{AutopilotChange, Command, Error, Forming, LeaseId};
+use solder_engine::Engine;
 
 use super::Joining;
 use super::tokens::JoinToken;
 use crate::board::options::Formation;
-use crate::engine::policy::formation;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -84,10 +84,10 @@ impl Joining {
     /// Returns the number of missing boards and the expected total. Returns `None` if this member
     /// is not the leader or no board is missing.
     fn missing_boards(&self) -> Option<(u32, u32)> {
-        if !self.engine.view().is_leader() || self.is_token_pending() {
+        if !self.engine.status().is_leader || self.is_token_pending() {
             return None;
         }
-        formation::missing_boards(&self.engine.view())
+        self.engine.read(Engine::missing_boards)
     }
 
     /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has
@@ -114,7 +114,9 @@ impl Joining {
         let mut warnings = RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER);
         let mut renewed_at: Option<Instant> = None;
 
-        while !self.engine.policies().formation.is_formed(&self.engine.view()) {
+        while !self.engine.status().knows_formation
+            || self.engine.read(Engine::missing_boards).is_some()
+        {
             Timer::after(check_interval).await;
             let Some((missing, size)) = self.missing_boards() else { continue };
 

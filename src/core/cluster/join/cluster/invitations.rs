@@ -24,7 +24,7 @@ use super::tokens::{JoinRole, JoinToken, TOKENS_MAX};
 use super::{InviteError, Joining};
 use crate::board::addresses::{addresses, distinct, primary_address};
 use crate::board::options::PeerNetwork;
-use crate::engine::AUTOPILOT_LEVEL;
+use solder_engine::AUTOPILOT_LEVEL;
 
 /// The most boards in one URL, and the most addresses of each. One reachable host is enough, and
 /// more make the URL long.

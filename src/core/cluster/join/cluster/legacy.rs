@@ -33,7 +33,7 @@ pub(super) fn public_key(token: &[u8]) -> Option<String> {
 impl Joining {
     /// Replaces the stored secrets each time this member becomes leader. Never returns.
     pub(super) async fn strip_secrets_as_leader(&self) {
-        let is_leader = || self.engine.view().is_leader();
+        let is_leader = || self.engine.status().is_leader;
 
         loop {
             self.engine.wait_on_ticks(is_leader).await;

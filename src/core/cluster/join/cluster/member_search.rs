@@ -22,6 +22,7 @@ use solder_base::blocking::unblock;
 use solder_base::logging::RateLimit;
 use solder_base::signal::{join_all, within};
 use solder_base::types::scaled_timeout;
+use solder_engine::Control;
 use solder_peer::{MemberListClient, MemberListResponse, PeerUrl, Tls};
 
 use super::Joining;
@@ -60,7 +61,7 @@ impl LeaderOutage {
 
 impl Joining {
     pub(super) async fn search_and_warn(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
-        if self.engine.view().has_storage_failed() {
+        if self.engine.status().storage.has_failed {
             return;
         }
 
@@ -71,9 +72,9 @@ impl Joining {
         }
 
         // These problems have their own advice, and this board may have the only copy of a write.
-        let has_data_problem = self.engine.policies().conflicts.is_in_conflict()
-            || self.health.damage_condition().is_some();
-        if !self.engine.view().has_leader() && !has_data_problem {
+        let has_data_problem =
+            self.engine.status().data.is_in_conflict || self.health.damage_condition().is_some();
+        if !self.engine.status().has_leader() && !has_data_problem {
             self.warn_about_outage(network, outage);
         }
     }
@@ -111,7 +112,7 @@ impl Joining {
                 by_address().await;
             }
         };
-        let leader_found = self.engine.wait_until(|| self.engine.view().has_leader());
+        let leader_found = self.engine.wait_until(|| self.engine.status().has_leader());
         within(SEARCH_TIMEOUT, or(or(all_searches, repeats), leader_found)).await;
     }
 
@@ -174,7 +175,7 @@ impl Joining {
     async fn query_urls(&self, client: &MemberListClient, urls: Vec<PeerUrl>) {
         let me = self.engine.id();
         for url in urls {
-            if self.engine.view().has_leader() {
+            if self.engine.status().has_leader() {
                 return;
             }
 
@@ -193,20 +194,19 @@ impl Joining {
                 // An operator may have made a new cluster from that voter's data. A peer connection
                 // detects and reports that, but a learner does not connect to voters by itself.
                 list if list.cluster != self.engine.identity().cluster => {
-                    if self.engine.view().is_voter(list.member) {
-                        self.engine
-                            .with_policies(|policies, view| policies.link_tester.test_voters(view));
+                    if self.engine.status().is_voter(list.member) {
+                        self.engine.control(Control::TestVoters);
                     }
                 }
                 _ if !is_trusted => log::debug!("searching for members: {url} has an unknown key"),
                 list if list.removed.contains(&me) => {
-                    self.engine.with_policies(|policies, view| {
-                        policies.eviction.on_removed(view, list.member)
-                    });
+                    self.engine.control(Control::RemovedAccordingTo(list.member));
                     return;
                 }
-                list if self.knows_no_members() => self.engine.set_initial_members(list, url),
-                list => self.engine.add_url_hint(list.member, url),
+                list if self.knows_no_members() => {
+                    self.engine.control(Control::FoundCluster(list, url))
+                }
+                list => self.engine.control(Control::FoundMember(list.member, url)),
             }
         }
     }
@@ -238,7 +238,7 @@ impl Joining {
              this board has been removed, {}",
             outage.since.elapsed().as_secs(),
             urls.join(", "),
-            self.engine.view().rejoin_advice()
+            self.engine.status().rejoin_advice()
         );
     }
 

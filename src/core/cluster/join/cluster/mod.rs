@@ -20,14 +20,14 @@ pub use self::error::InviteError;
 pub use self::invitations::{InvitationInfo, InvitationOptions, NewInvitation};
 pub use self::tokens::JoinRole;
 use crate::certificates::Certificates;
-use crate::engine::Engine;
+use crate::engine::EngineHandle;
 use crate::health::Health;
 use crate::membership::MembershipHandle;
 
 /// Invitations, and how boards found a cluster, join it, move and replace each other. The state of
 /// joining is in the store, under the keys that `tokens` describes.
 pub struct Joining {
-    engine: Rc<Engine>,
+    engine: Rc<EngineHandle>,
     health: Rc<Health>,
     certificates: Rc<Certificates>,
 }
@@ -35,7 +35,7 @@ pub struct Joining {
 impl Joining {
     /// Starts accepting join requests.
     pub(crate) fn start(
-        engine: Rc<Engine>,
+        engine: Rc<EngineHandle>,
         health: Rc<Health>,
         certificates: Rc<Certificates>,
     ) -> Rc<Joining> {

@@ -25,6 +25,7 @@ use solder_base::input::format_elapsed;
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 use solder_client::rpc::conditions::NOT_REPLACED;
+use solder_engine::Control;
 use solder_replica::autopilot::Contact;
 
 use super::Joining;
@@ -69,7 +70,7 @@ impl Joining {
     pub async fn run_replacement(&self, report_progress: impl Fn(&str)) {
         let mut last = LastContact::new(Contact::Pending);
         if let Some(name) = self.pending_replacement() {
-            log::info!("this board joined as {} to replace {name}", self.engine.view().name());
+            log::info!("this board joined as {} to replace {name}", self.engine.status().name());
         }
 
         while let Some(name) = self.pending_replacement() {
@@ -102,7 +103,7 @@ impl Joining {
         let members = self.membership().list(linearizable).await?;
         let me = self.engine.id();
         let Some(other) = members.iter().find(|info| info.name == name && info.id != me) else {
-            return Ok(ReplacementStep::TakeName { was_free: self.engine.view().name() == name });
+            return Ok(ReplacementStep::TakeName { was_free: self.engine.status().name() == name });
         };
         if self.is_same_board(other.id) {
             // The other member is this board from before it lost its data. Autopilot removes it.
@@ -200,7 +201,7 @@ impl Joining {
             self.health.report(notice);
         }
 
-        self.engine.publish_name(name.to_owned());
+        self.engine.control(Control::SetName(name.to_owned()));
         let me = self.engine.id();
         let is_published = || self.engine.member_row(me).is_some_and(|row| row.name == name);
         // Without a leader, the name is published later.
@@ -216,7 +217,7 @@ impl Joining {
             );
         }
 
-        let own_name = self.engine.view().name();
+        let own_name = self.engine.status().name();
         // An older `solder join` matches "{name} is not replaced".
         let details = format!(
             "{name} is not replaced: {reason}. This board joined as an additional member named \

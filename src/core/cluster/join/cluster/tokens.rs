@@ -158,7 +158,7 @@ impl Joining {
     /// Whether the token belongs to this cluster, or to the cluster from whose data this one was
     /// created.
     fn is_ours(&self, token: &JoinToken) -> bool {
-        self.engine.view().own_cluster_ids().iter().any(|id| id.to_string() == token.cluster)
+        self.engine.status().own_cluster_ids().iter().any(|id| id.to_string() == token.cluster)
     }
 
     /// Revokes an invitation by deleting its token, lease and recorded uses. Returns false if it
