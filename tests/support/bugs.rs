@@ -4,6 +4,7 @@
 //! enables one bug at a time, and requires a run to fail. `BUG=AppliedTwice` skips all other bugs.
 
 use std::env;
+use std::fmt::Debug;
 
 use solder_base::types::Bug;
 
@@ -33,7 +34,7 @@ pub const STORE_BUGS: [Bug; 18] = [
 ///
 /// Panics if no case is left, because the test would otherwise pass without looking for any bug.
 #[track_caller]
-pub fn select<T: Copy>(cases: &[T], bug_of: impl Fn(T) -> Bug) -> Vec<T> {
+pub fn select<T: Copy, B: Debug>(cases: &[T], bug_of: impl Fn(T) -> B) -> Vec<T> {
     let mut selected = cases.to_vec();
     if let Ok(name) = env::var("BUG") {
         selected.retain(|&case| name == format!("{:?}", bug_of(case)));

@@ -37,6 +37,7 @@
 mod action;
 mod automation;
 mod automation_error;
+mod bugs;
 mod calendar;
 mod command;
 mod comparison;
@@ -81,6 +82,7 @@ pub use self::action::{Action, ActionError, parse_level};
 pub use self::automation::legacy::{Combine, Threshold};
 pub use self::automation::{Automation, AutomationStatus, AutomationStatuses, Form};
 pub use self::automation_error::AutomationError;
+pub use self::bugs::{DeviceBug, DeviceBugs};
 pub use self::calendar::Calendar;
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
 pub use self::comparison::{Bound, Comparison};

@@ -19,14 +19,14 @@ use futures_lite::future::{or, poll_once, race, yield_now};
 use smol::channel::Sender;
 use solder_base::blocking::unblock;
 use solder_base::signal::{Job, finished, first_finished, sleep_until, within};
-use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
+use solder_base::types::{LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_cluster::board::record;
 use solder_cluster::member::Cluster;
 use solder_device_logic::controller::{
     Changes, Config, Controller, Dimming, Effect, Guards, KnownOutputs, LeftOnOutputs, ReportCheck,
     RestartCounts, Restarts, SavedOutputs, SavedState,
 };
-use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
+use solder_device_logic::{BoardList, DeviceBugs, EffectError, Failure, KeyRow, Level};
 use solder_program_runner::{Program, ProgramRunner};
 
 use super::capacity::{CapacityMonitor, DeviceCounts};
@@ -849,7 +849,7 @@ fn controller_config(
         left_on: outputs.left_on.clone(),
         is_durable_file_lost: outputs.is_durable_lost,
         restarts,
-        bugs: Bugs::default(),
+        bugs: DeviceBugs::default(),
     }
 }
 

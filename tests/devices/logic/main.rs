@@ -42,7 +42,7 @@ mod year;
 
 use std::ops::Range;
 
-use solder_base::types::{Bug, Bugs};
+use solder_device_logic::{DeviceBug, DeviceBugs};
 use test_support::random;
 
 use self::sim::invariants::Invariant;
@@ -93,7 +93,7 @@ const REQUIRED_EVENTS: [&str; 26] = [
 ];
 
 /// Simulates random boards under random faults, and then checks that they have recovered.
-fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
         world.schedule_partial_faults(sim::FAULT_RARITY);
@@ -121,7 +121,7 @@ fn invariants_hold_under_random_faults() {
 /// A salvage brings back a command from before the output's first report.
 #[test]
 fn command_without_a_saved_state_does_not_run_again() {
-    assert_eq!(simulate(11_704, Bugs::default()).err(), None);
+    assert_eq!(simulate(11_704, DeviceBugs::default()).err(), None);
 }
 
 /// Enables one deliberate bug in the controller at a time. Each bug must violate a particular
@@ -134,25 +134,25 @@ fn command_without_a_saved_state_does_not_run_again() {
 fn finds_every_deliberate_bug() {
     let cases = [
         // All devices share one budget for writes, so a noisy input delays commands.
-        (Bug::SharedBudget, Invariant::Latency),
+        (DeviceBug::SharedBudget, Invariant::Latency),
         // An output that switches too often is stopped forever, and keeps a wrong level.
-        (Bug::ThrottleLatches, Invariant::FinalLevel),
-        (Bug::TimedSavedAsOn, Invariant::OnHasReason),
-        (Bug::WithdrawnRuleStaysOn, Invariant::OnHasReason),
+        (DeviceBug::ThrottleLatches, Invariant::FinalLevel),
+        (DeviceBug::TimedSavedAsOn, Invariant::OnHasReason),
+        (DeviceBug::WithdrawnRuleStaysOn, Invariant::OnHasReason),
         // A wire ignores that its input has changed while the board was down.
-        (Bug::WireForgets, Invariant::FinalLevel),
-        (Bug::RestartEndsFailsafe, Invariant::FailsafeSurvivesRestart),
+        (DeviceBug::WireForgets, Invariant::FinalLevel),
+        (DeviceBug::RestartEndsFailsafe, Invariant::FailsafeSurvivesRestart),
         // An output turns on before the other output of its interlock is confirmed off.
-        (Bug::InterlockTrustsIntent, Invariant::Interlock),
-        (Bug::FailedCommandStays, Invariant::FailedCommandHasNoEffect),
+        (DeviceBug::InterlockTrustsIntent, Invariant::Interlock),
+        (DeviceBug::FailedCommandStays, Invariant::FailedCommandHasNoEffect),
         // A board pulses without first marking the command as taken, so a restart can repeat it.
-        (Bug::ActsWithoutClaim, Invariant::OnePulsePerCommand),
-        (Bug::StopLeavesOn, Invariant::SafeAfterStop),
+        (DeviceBug::ActsWithoutClaim, Invariant::OnePulsePerCommand),
+        (DeviceBug::StopLeavesOn, Invariant::SafeAfterStop),
         // No output is switched while a file is being written, so a slow disk delays the "off".
-        (Bug::ReaderStaysAsleep, Invariant::VisitsSuffice),
-        (Bug::ControlWaitsForDisk, Invariant::TimedCommandEnds),
-        (Bug::SensorNeverExpires, Invariant::StaleSensorIsUnknown),
-        (Bug::StateWrittenTwice, Invariant::OneWritePerChange),
+        (DeviceBug::ReaderStaysAsleep, Invariant::VisitsSuffice),
+        (DeviceBug::ControlWaitsForDisk, Invariant::TimedCommandEnds),
+        (DeviceBug::SensorNeverExpires, Invariant::StaleSensorIsUnknown),
+        (DeviceBug::StateWrittenTwice, Invariant::OneWritePerChange),
     ];
     assert_bugs_are_found(&cases, simulate);
 }

@@ -8,7 +8,6 @@
 //! - A *transfer* copies the store to a board that is too far behind.
 //! - A *source* is a member that relays entries to a learner in place of the leader.
 //! - The *autopilot* chooses the voters automatically.
-//! - Wires and interlocks are defined in `solder_device_logic`.
 
 use super::test_hooks::HAS_TEST_HOOKS;
 
@@ -65,95 +64,28 @@ pub enum Bug {
     HistoryReportsIgnored,
     /// raft: the only voter sends entries to its learners before it has committed them.
     SoleVoterSendsEarly,
-    /// device: commands and telemetry of all devices share one budget.
-    SharedBudget,
-    /// device: a wire that switches too often stops permanently, even while its output is on.
-    ThrottleLatches,
-    /// device: a timed "on" is saved as a plain "on".
-    TimedSavedAsOn,
-    /// device: after a restart, a wire ignores changes of its input during the downtime.
-    WireForgets,
-    /// device: a restart restores the wanted level, although the board is still cut off.
-    RestartEndsFailsafe,
-    /// device: an interlock does not wait until the other output is confirmed off.
-    InterlockTrustsIntent,
-    /// device: a command that has failed remains the intent.
-    FailedCommandStays,
-    /// device: a board executes a command that its client may have withdrawn.
-    ActsWithoutClaim,
-    /// device: a clean stop switches nothing off.
-    StopLeavesOn,
-    /// device: no output is switched while a file is being written.
-    ControlWaitsForDisk,
-    /// device: an output is not visited when a device changes that it reads.
-    ReaderStaysAsleep,
-    /// device: a sensor that hangs keeps its last value.
-    SensorNeverExpires,
-    /// device: every report writes the state key.
-    StateWrittenTwice,
-    /// device: a command switches an output on against its limit.
-    OverrideBeatsLimit,
-    /// device: a limit whose sensor has failed lets the output run.
-    UnknownLimitHolds,
-    /// device: after a restart, a limit applies only once the board has reached the cluster.
-    LimitForgottenAtStart,
-    /// device: a change of the rules ends `off for` early.
-    RuleEndsTimedOff,
-    /// device: with `combine any`, the rule that changed last wins.
-    AnyActsAsLatest,
-    /// device: an output stays on after its last rule was paused or removed.
-    WithdrawnRuleStaysOn,
-    /// device: an output runs again without its `rest`.
-    RestSkipped,
-    /// device: the report does not say that safety settings keep a needed output off.
-    BlockedSilently,
-    /// device: a reload drives the outputs that it has not changed.
-    ReloadDrivesAll,
-    /// device: a reload drops the definition of an output that is still on.
-    RetiredWhileOn,
-    /// device: a redefined counter loses the pulses that it has not published.
-    ReloadLosesCount,
-    /// device: the report of a removed device stays if the first attempt to delete it fails.
-    RemovedReportStays,
-    /// device: a value from another board is trusted until its lease expires.
-    RemoteValueNeverAges,
-    /// device: a board confirms a report although the device has changed since.
-    ConfirmsOutdatedReport,
-    /// device: only the input's board checks the age of a press.
-    OldPressCounts,
-    /// device: the fallback level of a virtual switch counts as known.
-    VirtualSwitchAlwaysKnown,
-    /// device: `for` continues to count after its device was unknown.
-    ForSurvivesUnknown,
-    /// device: a condition with `within` stays true forever.
-    WithinNeverEnds,
-    /// device: a comparison with a virtual number has no hysteresis.
-    GapIgnored,
-    /// device: a virtual number keeps its value after its `max-age`.
-    ReadingNeverExpires,
-    /// device: rules switch an output off before its `min-on` has passed.
-    MinOnIgnored,
-    /// device: rules switch an output on before its `min-off` has passed.
-    MinOffIgnored,
-    /// device: with `combine all`, a paused rule does not count.
-    AllSkipsPausedRule,
-    /// device: removing a rule lets the other rules switch the output on.
-    WithdrawalSwitchesOn,
 }
 
-/// The bugs that are switched on: none, except in tests.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Bugs {
-    enabled: Option<Bug>,
+/// The bugs that are switched on: none, except in tests. An extension has its own enum `B`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bugs<B = Bug> {
+    enabled: Option<B>,
 }
 
-impl Bugs {
-    pub fn only(bug: Bug) -> Bugs {
+// A derived implementation would require a default bug.
+impl<B> Default for Bugs<B> {
+    fn default() -> Bugs<B> {
+        Bugs { enabled: None }
+    }
+}
+
+impl<B: PartialEq> Bugs<B> {
+    pub fn only(bug: B) -> Bugs<B> {
         Bugs { enabled: Some(bug) }
     }
 
     #[inline(always)]
-    pub fn has(&self, bug: Bug) -> bool {
+    pub fn has(&self, bug: B) -> bool {
         HAS_TEST_HOOKS && self.enabled == Some(bug)
     }
 }

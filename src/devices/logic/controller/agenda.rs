@@ -20,11 +20,10 @@ use std::fmt::Debug;
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Controller;
 use super::cluster::ClusterLink;
 use super::common::Deadlines;
+use crate::DeviceBug;
 
 /// The devices sleep after this many passes without effects. One is not enough, because a visit
 /// reads some results of the previous one, such as the state of an alarm or an interlock.
@@ -58,7 +57,7 @@ impl Controller {
     /// Wakes the outputs whose inputs have changed.
     pub(super) fn wake_readers(&mut self) {
         for input in self.readings.take_changed() {
-            if !self.config.bugs.has(Bug::ReaderStaysAsleep) {
+            if !self.config.bugs.has(DeviceBug::ReaderStaysAsleep) {
                 for output in self.readers.outputs_of(&input) {
                     self.devices.wake(&output);
                 }

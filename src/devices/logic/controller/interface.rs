@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest};
+use solder_base::types::{LeaseId, ReservePurpose, TxnRequest};
 
 use super::cluster::{ClusterLink, GracePeriods, KeyCache, ReportCheck};
 use super::common::Changes;
@@ -11,7 +11,10 @@ use super::device::DeviceSpec;
 use super::driver::LeftOnOutputs;
 use super::output::{RestartCounts, Restarts};
 use super::saved::{Guards, KnownOutputs, SavedOutputs, SavedState};
-use crate::{BoardList, Control, DeviceName, InvalidCommand, Level, LineMode, ListedLine, Outcome};
+use crate::{
+    BoardList, Control, DeviceBugs, DeviceName, InvalidCommand, Level, LineMode, ListedLine,
+    Outcome,
+};
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -40,7 +43,7 @@ pub struct Config {
     /// cluster lacks.
     pub is_durable_file_lost: bool,
     pub restarts: Restarts,
-    pub bugs: Bugs,
+    pub bugs: DeviceBugs,
 }
 
 impl Config {

@@ -28,7 +28,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Bug, Revision};
+use solder_base::types::Revision;
 
 use super::Controller;
 use super::common::{Cause, MAX_EVENT_AGE, Timing};
@@ -36,7 +36,7 @@ use super::device::{Claimed, Device, DeviceSpec, Dimming, PendingClaim, Role};
 use super::interface::Effect;
 use super::output::Waiter;
 use crate::{
-    Action, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, Outcome,
+    Action, DeviceBug, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, Outcome,
     StoredCommand, parse_level,
 };
 
@@ -311,7 +311,7 @@ impl Controller {
         let is_toggle = keys.is_toggle();
         let needs_claim = is_toggle || !is_repeatable || keys.is_leased();
 
-        if !needs_claim || self.config.bugs.has(Bug::ActsWithoutClaim) {
+        if !needs_claim || self.config.bugs.has(DeviceBug::ActsWithoutClaim) {
             for &revision in duplicates.iter().chain([&revision]) {
                 let waiter = Some(Waiter::Remote(revision));
                 self.start_command(now, name, action, cause.clone(), waiter, timing)?;

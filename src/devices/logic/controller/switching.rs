@@ -3,21 +3,19 @@
 
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Controller;
 use super::common::{Deadlines, Timing};
 use super::conditions::WallClock;
 use super::device::Feature;
 use super::interface::Effect;
 use super::output::{MissedRule, Output};
-use crate::{DeviceName, EffectError};
+use crate::{DeviceBug, DeviceName, EffectError};
 
 impl Controller {
     /// Decides which outputs to drive, in three passes: apply each output's timers and automations,
     /// resolve the interlocks, and emit a `Drive` effect for each output that needs one.
     pub(super) fn poll_outputs(&mut self, timer: &mut Deadlines) {
-        if self.config.bugs.has(Bug::ControlWaitsForDisk) {
+        if self.config.bugs.has(DeviceBug::ControlWaitsForDisk) {
             self.devices.wake_all();
             if self.state_files.is_busy() {
                 return;

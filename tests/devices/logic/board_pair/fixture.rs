@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::{Bugs, LeaseId};
+use solder_base::types::LeaseId;
 use solder_device_logic::controller::{
     CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, GracePeriods, Guards, Kept,
     ReportCheck, Restarts, Role, SavedOutputs, WallClock,
 };
 use solder_device_logic::{
-    Action, BoardList, Calendar, Control, Failure, KeyRow, Level, Outcome, Report,
+    Action, BoardList, Calendar, Control, DeviceBugs, Failure, KeyRow, Level, Outcome, Report,
 };
 
 use super::hardware::Hardware;
@@ -168,7 +168,7 @@ impl BoardPair {
             is_durable_file_lost: false,
             // `single_board::restart_loops` tests the counts of restarts.
             restarts: Restarts::default(),
-            bugs: Bugs::default(),
+            bugs: DeviceBugs::default(),
         };
         // The volatile file is newer, so its entries replace those of the durable file.
         let mut saved = member.durable_file.clone();

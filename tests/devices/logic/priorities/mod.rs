@@ -38,7 +38,7 @@ mod workload;
 use std::ops::Range;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
+use solder_device_logic::{DeviceBug, DeviceBugs};
 use test_support::random;
 
 use self::coverage::{FAULT_CASES, Feature};
@@ -106,7 +106,7 @@ const REQUIRED_EVENTS: [&str; 17] = [
     "clock jumps",
 ];
 
-fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     let forms = match seed % 4 {
         0 => Forms::Older,
         1 => Forms::Named,
@@ -121,11 +121,16 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     simulate_with_focus(forms, focus, seed, bugs)
 }
 
-fn simulate_forms(forms: Forms, seed: u64, bugs: Bugs) -> RunResult {
+fn simulate_forms(forms: Forms, seed: u64, bugs: DeviceBugs) -> RunResult {
     simulate_with_focus(forms, None, seed, bugs)
 }
 
-fn simulate_with_focus(forms: Forms, focus: Option<Focus>, seed: u64, bugs: Bugs) -> RunResult {
+fn simulate_with_focus(
+    forms: Forms,
+    focus: Option<Focus>,
+    seed: u64,
+    bugs: DeviceBugs,
+) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.schedule_boiler_workload(forms, focus);
         if forms == Forms::Outages {
@@ -202,7 +207,7 @@ fn outages_agree_with_the_model() {
 /// `min-on`, and another rule wants "off". Few seeds reach that case.
 #[test]
 fn failed_sensor_ends_min_on_despite_if_unknown_on() {
-    assert_eq!(simulate(60031, Bugs::default()).err(), None);
+    assert_eq!(simulate(60031, DeviceBugs::default()).err(), None);
 }
 
 /// A model that always allows both levels would pass every seed.
@@ -220,22 +225,22 @@ fn assert_model_is_strict(counts: &Counts) {
 #[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let cases = [
-        (Bug::OverrideBeatsLimit, Invariant::ModelRequiresOff(Row::Limit)),
-        (Bug::UnknownLimitHolds, Invariant::ModelRequiresOff(Row::Limit)),
-        (Bug::LimitForgottenAtStart, Invariant::ModelRequiresOff(Row::Limit)),
-        (Bug::RuleEndsTimedOff, Invariant::ModelRequiresOff(Row::LastingOff)),
-        (Bug::AnyActsAsLatest, Invariant::ModelRequiresOn(Row::AnyRule)),
-        (Bug::WithdrawnRuleStaysOn, Invariant::ModelRequiresOff(Row::NoRules)),
-        (Bug::RestSkipped, Invariant::ModelRequiresOff(Row::Rest)),
-        (Bug::BlockedSilently, Invariant::BlockIsReported),
-        (Bug::ForSurvivesUnknown, Invariant::ModelRequiresOff(Row::AnyRule)),
-        (Bug::WithinNeverEnds, Invariant::ModelRequiresOff(Row::Limit)),
-        (Bug::GapIgnored, Invariant::ModelRequiresOn(Row::AnyRule)),
-        (Bug::ReadingNeverExpires, Invariant::ModelRequiresOff(Row::AnyRule)),
-        (Bug::MinOnIgnored, Invariant::ModelRequiresOn(Row::MinOn)),
-        (Bug::MinOffIgnored, Invariant::ModelRequiresOff(Row::MinOff)),
-        (Bug::AllSkipsPausedRule, Invariant::ModelRequiresOff(Row::AllRules)),
-        (Bug::WithdrawalSwitchesOn, Invariant::ModelRequiresOff(Row::Withdrawal)),
+        (DeviceBug::OverrideBeatsLimit, Invariant::ModelRequiresOff(Row::Limit)),
+        (DeviceBug::UnknownLimitHolds, Invariant::ModelRequiresOff(Row::Limit)),
+        (DeviceBug::LimitForgottenAtStart, Invariant::ModelRequiresOff(Row::Limit)),
+        (DeviceBug::RuleEndsTimedOff, Invariant::ModelRequiresOff(Row::LastingOff)),
+        (DeviceBug::AnyActsAsLatest, Invariant::ModelRequiresOn(Row::AnyRule)),
+        (DeviceBug::WithdrawnRuleStaysOn, Invariant::ModelRequiresOff(Row::NoRules)),
+        (DeviceBug::RestSkipped, Invariant::ModelRequiresOff(Row::Rest)),
+        (DeviceBug::BlockedSilently, Invariant::BlockIsReported),
+        (DeviceBug::ForSurvivesUnknown, Invariant::ModelRequiresOff(Row::AnyRule)),
+        (DeviceBug::WithinNeverEnds, Invariant::ModelRequiresOff(Row::Limit)),
+        (DeviceBug::GapIgnored, Invariant::ModelRequiresOn(Row::AnyRule)),
+        (DeviceBug::ReadingNeverExpires, Invariant::ModelRequiresOff(Row::AnyRule)),
+        (DeviceBug::MinOnIgnored, Invariant::ModelRequiresOn(Row::MinOn)),
+        (DeviceBug::MinOffIgnored, Invariant::ModelRequiresOff(Row::MinOff)),
+        (DeviceBug::AllSkipsPausedRule, Invariant::ModelRequiresOff(Row::AllRules)),
+        (DeviceBug::WithdrawalSwitchesOn, Invariant::ModelRequiresOff(Row::Withdrawal)),
     ];
     assert_bugs_are_found(&cases, simulate);
 }
@@ -244,7 +249,11 @@ fn finds_every_deliberate_bug() {
 
 #[track_caller]
 fn assert_seed_passes(seed: u64) {
-    assert_eq!(simulate_forms(Forms::Older, seed, Bugs::default()).err(), None, "seed {seed}");
+    assert_eq!(
+        simulate_forms(Forms::Older, seed, DeviceBugs::default()).err(),
+        None,
+        "seed {seed}"
+    );
 }
 
 /// A late command suppresses a wire, and one snapshot of the store directly follows another.
@@ -283,71 +292,71 @@ fn report_from_before_a_restart_agrees_with_the_model() {
 /// One rule has switched the output on. Another rule switches it off because a device is unknown.
 #[test]
 fn unknown_device_of_another_rule_does_not_wait_for_min_on() {
-    assert_eq!(simulate_forms(Forms::Mixed, 3679, Bugs::default()).err(), None);
+    assert_eq!(simulate_forms(Forms::Mixed, 3679, DeviceBugs::default()).err(), None);
 }
 
 /// `longest-on` ends a command before a wire has read its input. The wire counts after the rest.
 #[test]
 fn command_that_has_run_too_long_does_not_suppress_a_wire() {
-    assert_eq!(simulate(10_152, Bugs::default()).err(), None);
+    assert_eq!(simulate(10_152, DeviceBugs::default()).err(), None);
 }
 
 /// The other output of the interlock gets a command before the board has read that output's limit.
 #[test]
 fn first_snapshot_may_cancel_a_command_across_the_interlock() {
     for seed in [9193, 11_449] {
-        assert_eq!(simulate(seed, Bugs::default()).err(), None);
+        assert_eq!(simulate(seed, DeviceBugs::default()).err(), None);
     }
 }
 
 /// After a power cut, the board restores an override that had ended, and stops before its first sync.
 #[test]
 fn outdated_off_agrees_with_the_model() {
-    assert_eq!(simulate(23_039, Bugs::default()).err(), None);
+    assert_eq!(simulate(23_039, DeviceBugs::default()).err(), None);
 }
 
 /// In the mode `latest`, `longest-on` expires just after a wire has switched the output off.
 #[test]
 fn longest_on_during_a_slow_off_agrees_with_the_model() {
-    assert_eq!(simulate(54_520, Bugs::default()).err(), None);
+    assert_eq!(simulate(54_520, DeviceBugs::default()).err(), None);
 }
 
 /// A press arrives long after its end, or in one batch with the pause of its button.
 #[test]
 fn delayed_presses_agree_with_the_model() {
     for seed in [62_450, 69_776] {
-        assert_eq!(simulate(seed, Bugs::default()).err(), None, "seed {seed}");
+        assert_eq!(simulate(seed, DeviceBugs::default()).err(), None, "seed {seed}");
     }
 }
 
 /// After a restart, `off for` ends a millisecond and a half early.
 #[test]
 fn rounded_end_of_off_for_agrees_with_the_model() {
-    assert_eq!(simulate(92_817, Bugs::default()).err(), None);
+    assert_eq!(simulate(92_817, DeviceBugs::default()).err(), None);
 }
 
 /// The power fails before a new rule has read its inputs, so the board restores a manual "on".
 #[test]
 fn restored_command_does_not_wait_for_min_off() {
-    assert_eq!(simulate(11_541, Bugs::default()).err(), None);
+    assert_eq!(simulate(11_541, DeviceBugs::default()).err(), None);
 }
 
 /// An edit needs a new remote input. A limit trips or a rule ends before that input has been read.
 #[test]
 fn reading_a_new_input_does_not_delay_limits_and_rules() {
     for seed in [77_032, 86_451, 90_270] {
-        assert_eq!(simulate(seed, Bugs::default()).err(), None);
+        assert_eq!(simulate(seed, DeviceBugs::default()).err(), None);
     }
 }
 
 /// The clock becomes trusted after a restart has restored an override that no window ends.
 #[test]
 fn restored_override_without_a_window_ignores_the_clock() {
-    assert_eq!(simulate(2445, Bugs::default()).err(), None);
+    assert_eq!(simulate(2445, DeviceBugs::default()).err(), None);
 }
 
 /// A paused rule has the output off. While the board is down, `all` is replaced with `latest`.
 #[test]
 fn change_to_latest_during_a_restart_keeps_the_output_off() {
-    assert_eq!(simulate(93_050, Bugs::default()).err(), None);
+    assert_eq!(simulate(93_050, DeviceBugs::default()).err(), None);
 }

@@ -20,7 +20,7 @@ mod workload;
 
 use std::ops::Range;
 
-use solder_base::types::{Bug, Bugs};
+use solder_device_logic::{DeviceBug, DeviceBugs};
 use test_support::random;
 
 pub(crate) use self::counter::counter_role;
@@ -46,7 +46,7 @@ const REQUIRED_EVENTS: [&str; 7] = [
 
 /// Runs faults and reloads together, and then checks that the boards have recovered: their levels,
 /// their response times, and their behaviour while the store rejects writes.
-fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
         // Each board gets a fan and a pulse counter. A reload redefines random devices. It may also
@@ -84,7 +84,7 @@ fn rare_reloads_keep_the_invariants() {
         1327,
     ];
     for seed in seeds {
-        assert_eq!(simulate(seed, Bugs::default()).err(), None, "seed {seed}");
+        assert_eq!(simulate(seed, DeviceBugs::default()).err(), None, "seed {seed}");
     }
 }
 
@@ -94,13 +94,13 @@ fn rare_reloads_keep_the_invariants() {
 fn finds_every_deliberate_bug() {
     let cases = [
         // A reload also switches the outputs that it does not change.
-        (Bug::ReloadDrivesAll, Invariant::ReloadSparesOtherDevices),
+        (DeviceBug::ReloadDrivesAll, Invariant::ReloadSparesOtherDevices),
         // A reload drops the old driver of an output that is still on.
-        (Bug::RetiredWhileOn, Invariant::OffBeforeRedefinition),
+        (DeviceBug::RetiredWhileOn, Invariant::OffBeforeRedefinition),
         // A redefined counter loses the pulses that it has not yet published.
-        (Bug::ReloadLosesCount, Invariant::ReloadKeepsCount),
+        (DeviceBug::ReloadLosesCount, Invariant::ReloadKeepsCount),
         // The published state of a removed device stays if the first attempt to delete it fails.
-        (Bug::RemovedReportStays, Invariant::RemovedDeviceHasNoReport),
+        (DeviceBug::RemovedReportStays, Invariant::RemovedDeviceHasNoReport),
     ];
     assert_bugs_are_found(&cases, simulate);
 }

@@ -39,7 +39,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_base::types::Bugs;
+
+use solder_device_logic::DeviceBugs;
 
 use self::board::SimBoard;
 use self::clients::Command;
@@ -75,7 +76,7 @@ pub(crate) struct World {
     pub(crate) now: Duration,
     pub(crate) rng: Rng,
     /// The deliberate bugs that are enabled in the controllers.
-    bugs: Bugs,
+    bugs: DeviceBugs,
     pub(crate) store: SimStore,
     pub(crate) boards: Vec<SimBoard>,
     /// Every command that a client has sent so far.
@@ -109,7 +110,7 @@ pub(crate) fn one_in(rng: &mut Rng, n: u8) -> bool {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, bugs: Bugs) -> World {
+    pub(crate) fn new(seed: u64, bugs: DeviceBugs) -> World {
         World {
             rng: Rng::with_seed(seed),
             bugs,

@@ -8,11 +8,10 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use solder_base::types::{Bug, Bugs};
 use solder_device_logic::controller::{
     Config, Controller, Effect, GracePeriods, Restarts, WallClock,
 };
-use solder_device_logic::{BoardList, Calendar, KeyRow, Level};
+use solder_device_logic::{BoardList, Calendar, DeviceBug, DeviceBugs, KeyRow, Level};
 
 use super::board::SimBoard;
 use super::invariants::Invariant;
@@ -282,7 +281,8 @@ impl World {
 
     fn audit_controller(&mut self, board_id: BoardId, uptime: Duration) {
         // Another bug would often be found here, and not by the invariant that it is meant to test.
-        let is_audited = self.bugs == Bugs::default() || self.bugs.has(Bug::ReaderStaysAsleep);
+        let is_audited =
+            self.bugs == DeviceBugs::default() || self.bugs.has(DeviceBug::ReaderStaysAsleep);
         if is_audited && let Err(difference) = self.controller(board_id).audit(uptime) {
             self.report_violation(Invariant::VisitsSuffice, format!("b{board_id}: {difference}"));
         }

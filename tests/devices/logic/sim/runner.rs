@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use solder_base::types::{Bug, Bugs};
+use solder_device_logic::{DeviceBug, DeviceBugs};
 use test_support::{bugs, random};
 
 use super::invariants::Invariant;
@@ -19,11 +19,11 @@ use super::{Counts, RunResult};
 const SEEDS_PER_BUG_MAX: u64 = 3000;
 
 /// Simulates one seed, with these deliberate bugs enabled in the controller.
-type Simulation = fn(u64, Bugs) -> RunResult;
+type Simulation = fn(u64, DeviceBugs) -> RunResult;
 
 /// Asserts that no seed violates an invariant. Returns the event counts of all seeds together.
 pub(crate) fn run_seeds(seeds: Range<u64>, simulate: Simulation) -> Counts {
-    let run_seed = |seed| match simulate(seed, Bugs::default()) {
+    let run_seed = |seed| match simulate(seed, DeviceBugs::default()) {
         Ok(counts) => Ok(counts),
         Err(violation) => Err(violation.to_string()),
     };
@@ -47,20 +47,20 @@ pub(crate) fn assert_coverage(counts: &Counts, events: &[&str], min: u64) {
 }
 
 /// Asserts that each bug violates its invariant. The environment variable `BUG` selects one bug.
-pub(crate) fn assert_bugs_are_found(cases: &[(Bug, Invariant)], simulate: Simulation) {
+pub(crate) fn assert_bugs_are_found(cases: &[(DeviceBug, Invariant)], simulate: Simulation) {
     for (bug, invariant) in bugs::select(cases, |(bug, _)| bug) {
         assert_bug_is_found(bug, invariant, simulate);
     }
 }
 
 /// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug.
-fn assert_bug_is_found(bug: Bug, invariant: Invariant, simulate: Simulation) {
+fn assert_bug_is_found(bug: DeviceBug, invariant: Invariant, simulate: Simulation) {
     for seed in 0..SEEDS_PER_BUG_MAX {
-        if let Err(violation) = simulate(seed, Bugs::only(bug))
+        if let Err(violation) = simulate(seed, DeviceBugs::only(bug))
             && violation.invariant == invariant
         {
             eprintln!("{bug:?}: seed {seed}: {violation}");
-            let without_bug = simulate(seed, Bugs::default());
+            let without_bug = simulate(seed, DeviceBugs::default());
             assert_eq!(without_bug.err(), None, "seed {seed} also fails without {bug:?}");
             return;
         }

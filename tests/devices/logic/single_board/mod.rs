@@ -23,13 +23,14 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::{Bugs, TxnOp};
+use solder_base::types::TxnOp;
 use solder_device_logic::controller::{
     CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, FIRST_HOLD, Guards,
     RestartCounts, Restarts, Role, SavedOutputs,
 };
 use solder_device_logic::{
-    Action, Bias, BoardList, EffectError, Level, ListedLine, Outcome, OutputRules, Report,
+    Action, Bias, BoardList, DeviceBugs, EffectError, Level, ListedLine, Outcome, OutputRules,
+    Report,
 };
 
 use crate::store::{SimStore, delete_op, put_op};
@@ -121,7 +122,7 @@ impl SingleBoard {
                 has_rebooted: self.reboots,
                 first_hold: FIRST_HOLD,
             },
-            bugs: Bugs::default(),
+            bugs: DeviceBugs::default(),
         };
         // The file serves both as the newest local state and as the state on the disk.
         self.controller =

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use solder_base::types::Bugs;
+use solder_device_logic::DeviceBugs;
 use solder_device_logic::controller::SavedState;
 use test_support::random;
 
@@ -33,7 +33,7 @@ enum Memory {
     Raised(Duration),
 }
 
-fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_alarm();
         world.start_all_boards();

@@ -20,8 +20,7 @@ mod numbers;
 use std::ops::Range;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-use solder_device_logic::{Level, OutputRules};
+use solder_device_logic::{DeviceBug, DeviceBugs, Level, OutputRules};
 use test_support::random;
 
 use crate::sim::board::{SimBoard, SimInput, SimOutput};
@@ -54,11 +53,11 @@ enum Link {
     NamedRule,
 }
 
-fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     simulate_links(Link::Wire, seed, bugs)
 }
 
-fn simulate_links(link: Link, seed: u64, bugs: Bugs) -> RunResult {
+fn simulate_links(link: Link, seed: u64, bugs: DeviceBugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         let chain = world.add_chain(link);
         world.start_all_boards();
@@ -272,17 +271,17 @@ fn no_named_rule_acts_on_stale_data() {
 /// In this seed, the write of a press times out and is committed anyway.
 #[test]
 fn press_pulses_once_although_its_write_has_timed_out() {
-    assert_eq!(simulate(14796, Bugs::default()).err(), None);
+    assert_eq!(simulate(14796, DeviceBugs::default()).err(), None);
 }
 
 #[test]
 #[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let cases = [
-        (Bug::RemoteValueNeverAges, Invariant::StaleValueSwitchesNothingOn),
-        (Bug::ConfirmsOutdatedReport, Invariant::StaleLimitTrips),
-        (Bug::OldPressCounts, Invariant::PulseFollowsRecentPress),
-        (Bug::VirtualSwitchAlwaysKnown, Invariant::StaleValueSwitchesNothingOn),
+        (DeviceBug::RemoteValueNeverAges, Invariant::StaleValueSwitchesNothingOn),
+        (DeviceBug::ConfirmsOutdatedReport, Invariant::StaleLimitTrips),
+        (DeviceBug::OldPressCounts, Invariant::PulseFollowsRecentPress),
+        (DeviceBug::VirtualSwitchAlwaysKnown, Invariant::StaleValueSwitchesNothingOn),
     ];
     assert_bugs_are_found(&cases, simulate);
 }

@@ -13,9 +13,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use solder_base::types::Bugs;
 use solder_device_logic::controller::NumberSpec;
-use solder_device_logic::{Level, Number, NumberRange};
+use solder_device_logic::{DeviceBugs, Level, Number, NumberRange};
 use test_support::random;
 
 use crate::priorities::FIRST_NUMBER_COMMAND_ID;
@@ -45,7 +44,7 @@ fn number(initial: Option<f64>, max_age: Option<Duration>) -> NumberSpec {
     NumberSpec { range, unit: String::new(), initial: initial.map(Number) }
 }
 
-fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_numbers();
         world.start_all_boards();

@@ -15,14 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-
 use super::link::ClusterLink;
 use super::remote_input::{GracePeriods, RemoteInput, RemoteUpdate};
 use super::report_check::{CheckResult, ReportCheck};
 use crate::controller::common::{Agenda, Deadlines, Timing};
 use crate::controller::conditions::Readings;
-use crate::{DeviceName, KeyRow, Report, Trust};
+use crate::{DeviceBug, DeviceBugs, DeviceName, KeyRow, Report, Trust};
 
 /// How long other boards get to replace their stale reports after an alarm. They retry failed
 /// writes every two seconds.
@@ -31,14 +29,14 @@ const REPUBLISH_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct Freshness {
     grace: GracePeriods,
     lease_ttl: Duration,
-    bugs: Bugs,
+    bugs: DeviceBugs,
     inputs: Agenda<DeviceName, RemoteInput>,
     /// When to read the reports that have not been rewritten since an alarm.
     reread_at: Option<Duration>,
 }
 
 impl Freshness {
-    pub(crate) fn new(grace: GracePeriods, lease_ttl: Duration, bugs: Bugs) -> Freshness {
+    pub(crate) fn new(grace: GracePeriods, lease_ttl: Duration, bugs: DeviceBugs) -> Freshness {
         Freshness { grace, lease_ttl, bugs, inputs: Agenda::default(), reread_at: None }
     }
 
@@ -127,7 +125,7 @@ impl Freshness {
         match row.zip(report.as_ref()) {
             Some((row, report)) => {
                 input.receive(now, row, report);
-                if input.timing(now) == Timing::Late && !self.bugs.has(Bug::OldPressCounts) {
+                if input.timing(now) == Timing::Late && !self.bugs.has(DeviceBug::OldPressCounts) {
                     timing = Timing::Late;
                 }
             }
@@ -152,7 +150,7 @@ impl Freshness {
         let input = self.input(timer.now(), name);
         let trust = input.trust(grace, lease_ttl, timer);
 
-        if !self.bugs.has(Bug::RemoteValueNeverAges) {
+        if !self.bugs.has(DeviceBug::RemoteValueNeverAges) {
             inputs.set_freshness(name, trust);
         }
         trust

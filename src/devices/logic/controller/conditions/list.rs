@@ -3,15 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::types::Bug;
-
 use super::readings::{Reading, Readings, SetPoint};
 use super::timer::{Sample, TestHistory};
 use super::window_plan::WindowPlan;
 use crate::controller::common::{Deadlines, Note, rounded};
 use crate::{
-    Bound, Comparison, ConditionTimer, DeviceName, Level, RuleCondition, RuleConditionStatus, Test,
-    Trust, UnitId,
+    Bound, Comparison, ConditionTimer, DeviceBug, DeviceName, Level, RuleCondition,
+    RuleConditionStatus, Test, Trust, UnitId,
 };
 
 /// The result of a condition. Several conditions together have the lowest of their results.
@@ -284,7 +282,7 @@ impl ConditionState {
         }
 
         let sample = result.as_ref().ok().map(|&is_true| self.sample(is_true, inputs, owner));
-        if sample.is_some() || !inputs.bugs().has(Bug::ForSurvivesUnknown) {
+        if sample.is_some() || !inputs.bugs().has(DeviceBug::ForSurvivesUnknown) {
             self.history.record(timer.now(), sample);
         }
         if let Some(condition_timer) = self.condition.timer

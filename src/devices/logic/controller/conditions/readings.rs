@@ -4,12 +4,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use solder_base::types::{Bug, Bugs};
-
 use super::clock::WallClock;
 use super::readers::Readers;
 use crate::controller::common::Timing;
-use crate::{DeviceName, Level, Number, Report, Trust, UnitId};
+use crate::{DeviceBug, DeviceBugs, DeviceName, Level, Number, Report, Trust, UnitId};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that
 /// has just happened.
@@ -109,15 +107,15 @@ pub(crate) struct Readings {
     clock: WallClock,
     /// Grows whenever the clock is set, which invalidates times that were computed from it.
     clock_version: u64,
-    bugs: Bugs,
+    bugs: DeviceBugs,
 }
 
 impl Readings {
-    pub(crate) fn new(bugs: Bugs) -> Readings {
+    pub(crate) fn new(bugs: DeviceBugs) -> Readings {
         Readings { bugs, ..Readings::default() }
     }
 
-    pub(super) fn bugs(&self) -> Bugs {
+    pub(super) fn bugs(&self) -> DeviceBugs {
         self.bugs
     }
 
@@ -187,7 +185,7 @@ impl Readings {
             Some(set_point) => set_point.gap,
             None => self.values.get(device)?.gap?,
         };
-        Some(if self.bugs.has(Bug::GapIgnored) { 0.0 } else { gap.max(0.0) })
+        Some(if self.bugs.has(DeviceBug::GapIgnored) { 0.0 } else { gap.max(0.0) })
     }
 
     pub(crate) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-
 use super::readings::PressCounts;
 use crate::controller::common::Deadlines;
-use crate::{ConditionTimer, Trust};
+use crate::{ConditionTimer, DeviceBug, DeviceBugs, Trust};
 
 /// One result of a test whose devices are known.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -62,7 +60,7 @@ impl TestHistory {
         &mut self,
         condition_timer: ConditionTimer,
         timer: &mut Deadlines,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> bool {
         match (condition_timer, self.true_since) {
             (ConditionTimer::For(_), None) => false,
@@ -78,7 +76,7 @@ impl TestHistory {
             (ConditionTimer::Within(_), Some(_)) => true,
             (ConditionTimer::Within(time), None) => self
                 .last_true_at
-                .is_some_and(|at| !timer.is_due(at + time) || bugs.has(Bug::WithinNeverEnds)),
+                .is_some_and(|at| !timer.is_due(at + time) || bugs.has(DeviceBug::WithinNeverEnds)),
         }
     }
 

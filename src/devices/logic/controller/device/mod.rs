@@ -28,8 +28,6 @@ mod virtual_switch;
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::Bugs;
-
 pub(super) use self::collection::{Devices, Feature};
 use self::counter::Counter;
 pub use self::counter::CounterSpec;
@@ -53,7 +51,7 @@ use crate::controller::common::Urgency;
 use crate::controller::conditions::{PressCounts, Reading, Value};
 use crate::controller::output::Output;
 use crate::controller::saved::SavedState;
-use crate::{DeviceName, Failure, Level, Outcome, Trust, UnitId};
+use crate::{DeviceBugs, DeviceName, Failure, Level, Outcome, Trust, UnitId};
 
 /// How long the first report of an output waits for its program, instead of calling the state
 /// unknown.
@@ -91,7 +89,7 @@ impl Device {
         name: DeviceName,
         spec: DeviceSpec,
         has_synced: bool,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> Self {
         let mut device = Device {
             name,

@@ -16,14 +16,14 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use solder_base::types::{Bug, Bugs, LeaseId, TxnOp, TxnRequest, txn};
+use solder_base::types::{LeaseId, TxnOp, TxnRequest, txn};
 
 use super::Device;
 use super::mailbox::Claimed;
 use crate::controller::cluster::DeviceKeys;
 use crate::controller::conditions::UtcClock;
 use crate::controller::saved::SavedState;
-use crate::{Action, KeyPart, Number, ReportClock, StoredCommand};
+use crate::{Action, DeviceBug, DeviceBugs, KeyPart, Number, ReportClock, StoredCommand};
 
 /// What the reports of all devices in one write have in common.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ pub(crate) struct ReportContext {
     pub(crate) has_alarm: bool,
     /// See `ReportClock::start`.
     pub(crate) start_number: u64,
-    pub(crate) bugs: Bugs,
+    pub(crate) bugs: DeviceBugs,
 }
 
 impl Device {
@@ -77,7 +77,7 @@ impl Device {
 
         let state = report.shown_state().as_bytes();
         let has_new_state = published != Some(state);
-        if has_new_state || context.bugs.has(Bug::StateWrittenTwice) {
+        if has_new_state || context.bugs.has(DeviceBug::StateWrittenTwice) {
             ops.push(self.put(KeyPart::State, state.to_vec(), lease));
         }
 

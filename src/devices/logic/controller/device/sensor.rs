@@ -6,14 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-
 use super::Device;
 use super::collection::Devices;
 use super::status::Fault;
-use crate::EffectError;
 use crate::controller::cluster::Consumers;
 use crate::controller::common::{Deadlines, rounded};
+use crate::{DeviceBug, DeviceBugs, EffectError};
 
 /// A value expires after this many intervals without a successful read, unless one read may take
 /// longer than that.
@@ -118,18 +116,18 @@ fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
 }
 
 impl Devices {
-    pub(crate) fn expire_values(&mut self, bugs: Bugs) {
+    pub(crate) fn expire_values(&mut self, bugs: DeviceBugs) {
         for (_, device, timer) in self.visit() {
             device.end_wait_for_number(timer);
             if device.status.fault.is_some() {
                 continue;
             }
 
-            if !bugs.has(Bug::ReadingNeverExpires) {
+            if !bugs.has(DeviceBug::ReadingNeverExpires) {
                 device.expire_number(timer);
             }
             let Some(sensor) = &mut device.sensor else { continue };
-            if timer.is_due(sensor.expires_at()) && !bugs.has(Bug::SensorNeverExpires) {
+            if timer.is_due(sensor.expires_at()) && !bugs.has(DeviceBug::SensorNeverExpires) {
                 sensor.published = None;
                 device.fail(Fault::SensorTimeout);
             }

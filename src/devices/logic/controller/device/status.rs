@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use solder_base::input::write_duration;
-use solder_base::types::{Bug, Bugs};
 
 use super::Device;
 use super::counter::CounterSpec;
@@ -18,8 +17,8 @@ use crate::controller::output::{Output, Pending};
 use crate::controller::rules::IgnoredAutomation;
 use crate::report::SENSOR;
 use crate::{
-    AutomationStatuses, Control, EffectError, Failure, KeyPart, Level, ListedDevice, Number,
-    Report, Trust, UNKNOWN, direction,
+    AutomationStatuses, Control, DeviceBug, DeviceBugs, EffectError, Failure, KeyPart, Level,
+    ListedDevice, Number, Report, Trust, UNKNOWN, direction,
 };
 
 /// What the report says.
@@ -221,7 +220,7 @@ impl Device {
         &self,
         cache: &KeyCache,
         link: &ClusterLink,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> Option<i64> {
         let row = cache.device(&self.name.name).row(KeyPart::Info)?;
         let report = Report::parse(&row.value)?;
@@ -232,7 +231,7 @@ impl Device {
             && report.trust == self.published_trust();
         let is_true = is_same
             || self.is_close_enough(&report, cache.consumers(), link)
-            || bugs.has(Bug::ConfirmsOutdatedReport);
+            || bugs.has(DeviceBug::ConfirmsOutdatedReport);
         is_true.then_some(row.rev.main.0)
     }
 

@@ -18,8 +18,6 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use solder_base::types::{Bug, Bugs};
-
 use super::Device;
 use super::collection::Devices;
 use crate::controller::cluster::Consumers;
@@ -27,12 +25,12 @@ use crate::controller::common::Urgency;
 use crate::controller::conditions::Readings;
 use crate::controller::output::Output;
 use crate::cycles::DeviceGraph;
-use crate::{DeviceName, Trust};
+use crate::{DeviceBug, DeviceBugs, DeviceName, Trust};
 
 impl Device {
-    fn next_trust(&self, has_synced: bool, bugs: Bugs) -> Trust {
+    fn next_trust(&self, has_synced: bool, bugs: DeviceBugs) -> Trust {
         let Some(output) = &self.output else { return Trust::Current };
-        if !self.spec.is_virtual() || bugs.has(Bug::VirtualSwitchAlwaysKnown) {
+        if !self.spec.is_virtual() || bugs.has(DeviceBug::VirtualSwitchAlwaysKnown) {
             return Trust::Current;
         }
 
@@ -85,7 +83,7 @@ impl Device {
 
 impl Devices {
     /// Returns the virtual switches whose trust has changed.
-    pub(crate) fn update_trust(&mut self, has_synced: bool, bugs: Bugs) -> Vec<String> {
+    pub(crate) fn update_trust(&mut self, has_synced: bool, bugs: DeviceBugs) -> Vec<String> {
         let mut changed = Vec::new();
         for (name, device, _) in self.visit() {
             let trust = device.next_trust(has_synced, bugs);

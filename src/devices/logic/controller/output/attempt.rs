@@ -10,13 +10,13 @@
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Revision};
+use solder_base::types::Revision;
 
 use super::Output;
 use crate::controller::common::{Cause, Deadlines};
 use crate::controller::conditions::Readings;
 use crate::remote::EXECUTION_TIMEOUT;
-use crate::{Action, EffectError, Failure, InvalidCommand, Level, Outcome};
+use crate::{Action, DeviceBug, EffectError, Failure, InvalidCommand, Level, Outcome};
 
 /// A pulse command gets its response when the pulse has ended, so that the next one can follow.
 /// Longer pulses get theirs at their start.
@@ -93,7 +93,7 @@ impl Output {
         }
 
         self.evaluate_limit(inputs, &mut Deadlines::new(now));
-        if self.is_limit_tripped() && !self.bugs.has(Bug::OverrideBeatsLimit) {
+        if self.is_limit_tripped() && !self.bugs.has(DeviceBug::OverrideBeatsLimit) {
             return Err(self.limit.failure(inputs));
         }
         Ok(())
@@ -112,7 +112,7 @@ impl Output {
         let outcome = if may_act { Outcome::Unknown(reason) } else { Outcome::Failed(reason) };
         self.replies.respond(attempt.waiters, outcome);
 
-        if self.bugs.has(Bug::FailedCommandStays) {
+        if self.bugs.has(DeviceBug::FailedCommandStays) {
             let action = Action::Level(attempt.action.level());
             self.adopt_command(self.safety.commanded_at(), action, attempt.cause);
         }

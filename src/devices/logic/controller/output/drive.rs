@@ -3,11 +3,9 @@
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use crate::controller::common::{Cause, Deadlines};
-use crate::{EffectError, Level};
+use crate::{DeviceBug, EffectError, Level};
 
 /// An output may switch automatically this often in a row. After that, it is limited to one such
 /// change per interval. This protects relays from a loop or a chattering contact.
@@ -15,7 +13,7 @@ const SWITCH_BURST: u32 = 20;
 
 const SWITCH_INTERVAL: Duration = Duration::from_millis(750);
 
-/// The end of a rate limit that `Bug::ThrottleLatches` has latched.
+/// The end of a rate limit that `DeviceBug::ThrottleLatches` has latched.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Output {
@@ -55,7 +53,7 @@ impl Output {
         timer: &mut Deadlines,
         may_switch_on: bool,
     ) -> Option<Level> {
-        if self.bugs.has(Bug::ThrottleLatches) && self.may_switch_at() > timer.now() {
+        if self.bugs.has(DeviceBug::ThrottleLatches) && self.may_switch_at() > timer.now() {
             self.burst_refilled_at = NEVER;
             return None;
         }

@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::input::write_duration;
-use solder_base::types::Bug;
 
 use super::Output;
 use super::decision::{Sources, decide};
 use super::group_override::Wait;
 use crate::controller::common::{Cause, Delay, Note};
 use crate::controller::conditions::WallClock;
-use crate::{Action, AutomationStatus, Blocked, Control, Level, Priority, PriorityRow, Trust};
+use crate::{
+    Action, AutomationStatus, Blocked, Control, DeviceBug, Level, Priority, PriorityRow, Trust,
+};
 
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
@@ -67,7 +68,7 @@ impl Output {
 
     /// Why the output will stay off until a person acts, or until its board is stable.
     fn blocked(&self, sources: &Sources) -> Option<Blocked> {
-        if self.is_momentary() || self.is_stopping || self.bugs.has(Bug::BlockedSilently) {
+        if self.is_momentary() || self.is_stopping || self.bugs.has(DeviceBug::BlockedSilently) {
             return None;
         }
         if self.limit.is_unreadable() && self.rules.wants_on() {

@@ -12,12 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use super::group_override::{self, GroupState, Member};
 use crate::controller::common::{Cause, Deadlines, Demand};
-use crate::{EffectError, Failure};
+use crate::{DeviceBug, EffectError, Failure};
 
 /// What one output knows about its interlock.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -156,7 +154,7 @@ impl<'a> Interlocks<'a> {
                 is_clear = false;
             }
         }
-        is_clear || bugs.has(Bug::InterlockTrustsIntent)
+        is_clear || bugs.has(DeviceBug::InterlockTrustsIntent)
     }
 
     /// Drops the requests that an output blocks because it could not be switched off. Otherwise the

@@ -7,12 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use crate::controller::common::{Cause, Deadlines, Note};
 use crate::controller::conditions::{ConditionList, Owner, Readings, Truth};
-use crate::{DeviceName, Failure, Limit, Outcome, Trust};
+use crate::{DeviceBug, DeviceName, Failure, Limit, Outcome, Trust};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LimitState {
@@ -90,14 +88,14 @@ impl LimitState {
 impl Output {
     pub(super) fn is_limit_tripped(&self) -> bool {
         let is_manual = self.has_attempt() || self.manual.current().is_some();
-        if is_manual && self.bugs.has(Bug::OverrideBeatsLimit) {
+        if is_manual && self.bugs.has(DeviceBug::OverrideBeatsLimit) {
             return false;
         }
 
         match self.limit.truth() {
             // Nothing watches the conditions once the process has stopped.
             Truth::True => self.is_stopping && self.limit.exists(),
-            Truth::Unknown => !self.bugs.has(Bug::UnknownLimitHolds),
+            Truth::Unknown => !self.bugs.has(DeviceBug::UnknownLimitHolds),
             Truth::False | Truth::Unread => true,
         }
     }

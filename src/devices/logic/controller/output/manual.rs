@@ -20,14 +20,12 @@
 
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::controller::conditions::WallClock;
 use crate::controller::rules::{OVERRIDE_MAX, RuleSet};
 use crate::controller::saved::{OffOverride, SavedRules};
-use crate::{Action, Failure, Level};
+use crate::{Action, DeviceBug, Failure, Level};
 
 /// Added before rounding down to seconds, so that a restart never shortens `off for`.
 const ROUND_UP: Duration = Duration::from_millis(999);
@@ -463,7 +461,7 @@ impl Output {
         let is_taken_over = is_timed_on(current.action) && current.action.level() == rules.level;
         if yields_to_rules(current.action, rules.level)
             || is_taken_over
-            || (is_timed && self.bugs.has(Bug::RuleEndsTimedOff))
+            || (is_timed && self.bugs.has(DeviceBug::RuleEndsTimedOff))
         {
             self.manual.current = None;
         } else {

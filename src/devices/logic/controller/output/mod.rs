@@ -33,8 +33,6 @@ mod wire_requests;
 
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-
 pub(super) use self::attempt::Waiter;
 use self::attempt::{Attempt, Replies};
 use self::decision::{Decision, Sources, decide};
@@ -59,7 +57,7 @@ use crate::controller::common::{Cause, Deadlines};
 use crate::controller::conditions::Readings;
 use crate::controller::driver::DriverState;
 use crate::controller::rules::RuleSet;
-use crate::{Action, DeviceName, KeyPart, Level, OutputRules, Priority};
+use crate::{Action, DeviceBug, DeviceBugs, DeviceName, KeyPart, Level, OutputRules, Priority};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Output {
@@ -91,7 +89,7 @@ pub(crate) struct Output {
     burst_refilled_at: Duration,
     /// Counts the commands and changes of rules since the start. Each must be saved.
     decisions: u64,
-    bugs: Bugs,
+    bugs: DeviceBugs,
 }
 
 impl Output {
@@ -101,10 +99,10 @@ impl Output {
         is_program: bool,
         is_virtual: bool,
         has_synced: bool,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> Self {
         let needs_cluster = settings.failsafe.is_some_and(|failsafe| failsafe.after.is_some());
-        let starts_safe = needs_cluster && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
+        let starts_safe = needs_cluster && !has_synced && !bugs.has(DeviceBug::RestartEndsFailsafe);
 
         Output {
             safety: Safety::new(now, starts_safe),

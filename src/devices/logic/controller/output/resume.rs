@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use super::kept_off::Hold;
 use super::manual::is_timed_on;
@@ -17,7 +15,7 @@ use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::controller::conditions::WallClock;
 use crate::controller::rules::RunningAutomation;
 use crate::controller::saved::{OffOverride, SavedRules, SavedState};
-use crate::{Action, KeyPart, Level, Priority};
+use crate::{Action, DeviceBug, KeyPart, Level, Priority};
 
 impl Output {
     /// Tells whether the output relies on this process to switch it off, by a timer or a rule.
@@ -53,7 +51,7 @@ impl Output {
 
     /// Leaves `seen`, `version` and `incarnation` to the caller.
     pub(crate) fn to_saved(&self, now: Duration) -> SavedState {
-        let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
+        let timed = self.has_deadline() && !self.bugs.has(DeviceBug::TimedSavedAsOn);
         let limited = self.limit.exists();
         let level = match self.retired {
             _ if timed || limited => Level::OFF,

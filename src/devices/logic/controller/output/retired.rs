@@ -10,15 +10,13 @@
 
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use super::group_override::GroupState;
 use super::interlock::group_of;
 use super::start_level::start_level;
 use crate::controller::common::{Cause, Demand};
 use crate::controller::saved::SavedState;
-use crate::{Failure, Interlock, Level, Outcome, OutputRules};
+use crate::{DeviceBug, Failure, Interlock, Level, Outcome, OutputRules};
 
 /// The state of an output during its retirement.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -75,7 +73,7 @@ impl Output {
 
         self.stays_idle()
             || !self.driver.may_differ_from(self.wanted())
-            || self.bugs.has(Bug::RetiredWhileOn)
+            || self.bugs.has(DeviceBug::RetiredWhileOn)
     }
 
     /// Takes the settings and the driver of `new`, an output that was created from the new config.
@@ -157,7 +155,7 @@ impl Output {
         if let Some((own, new)) = self.settings.interlock.as_mut().zip(interlock) {
             own.pause = new.pause;
         }
-        if self.bugs.has(Bug::ReloadDrivesAll) {
+        if self.bugs.has(DeviceBug::ReloadDrivesAll) {
             self.driver.request_repeat();
         }
     }

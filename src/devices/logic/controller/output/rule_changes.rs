@@ -15,15 +15,13 @@
 
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use super::decision::{Sources, decide};
 use super::manual::Override;
 use crate::controller::common::{Cause, Deadlines, Demand, Origin};
 use crate::controller::conditions::{Readings, WallClock};
 use crate::controller::rules::{Edits, RuleChange};
-use crate::{Action, Level};
+use crate::{Action, DeviceBug, Level};
 
 impl Output {
     pub(super) fn poll_rules(&mut self, inputs: &Readings, timer: &mut Deadlines) {
@@ -67,7 +65,7 @@ impl Output {
             return;
         }
 
-        let is_withdrawn = is_withdrawn && !self.bugs.has(Bug::WithdrawalSwitchesOn);
+        let is_withdrawn = is_withdrawn && !self.bugs.has(DeviceBug::WithdrawalSwitchesOn);
         if is_withdrawn && changes.is_empty() && !was_on && self.rules.wants_on() {
             // Removing or pausing a rule never switches an output on.
             self.stay_off(now);
@@ -215,7 +213,7 @@ impl Output {
     fn release(&mut self, previous: Option<Level>, cause: Cause) {
         if self.manual.current().is_none() {
             self.manual.fall_back_to(Demand::off(cause));
-            if self.bugs.has(Bug::WithdrawnRuleStaysOn) {
+            if self.bugs.has(DeviceBug::WithdrawnRuleStaysOn) {
                 self.manual.fall_back_to_level(previous.unwrap_or_default());
             }
         }
@@ -249,8 +247,8 @@ impl Output {
             self.safety.unblock();
         }
         let unless = |bug, time| if self.bugs.has(bug) { Duration::ZERO } else { time };
-        let min_off = unless(Bug::MinOffIgnored, self.settings.min_off);
-        let min_on = unless(Bug::MinOnIgnored, self.settings.min_on);
+        let min_off = unless(DeviceBug::MinOffIgnored, self.settings.min_off);
+        let min_on = unless(DeviceBug::MinOnIgnored, self.settings.min_on);
         self.rules.update_waiting(min_off, &self.driver, timer);
         self.rules.update_lingering(min_on, &self.driver, timer);
     }

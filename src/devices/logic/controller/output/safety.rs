@@ -7,12 +7,10 @@
 
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use super::Output;
 use crate::controller::cluster::ClusterLink;
 use crate::controller::common::{Cause, Deadlines};
-use crate::{Failure, Level};
+use crate::{DeviceBug, Failure, Level};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum FailsafeState {
@@ -205,7 +203,8 @@ impl Output {
     }
 
     pub(super) fn start_rest(&mut self) {
-        self.safety.is_resting = self.settings.rest.is_some() && !self.bugs.has(Bug::RestSkipped);
+        self.safety.is_resting =
+            self.settings.rest.is_some() && !self.bugs.has(DeviceBug::RestSkipped);
     }
 
     /// `None` unless the output is resting, and the hardware has confirmed "off".
@@ -260,7 +259,7 @@ impl Output {
     /// to their safe level, and outputs with a limit go off.
     pub(crate) fn shut_down(&mut self) {
         self.abort_attempt(Failure::ShuttingDown);
-        if self.bugs.has(Bug::StopLeavesOn) {
+        if self.bugs.has(DeviceBug::StopLeavesOn) {
             return;
         }
 

@@ -9,14 +9,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bytes, KeyRange, LeaseId, TxnOp, txn};
+use solder_base::types::{Bytes, KeyRange, LeaseId, TxnOp, txn};
 
 use super::ReportPublisher;
 use crate::controller::cluster::{DeviceKeys, KeyCache};
 use crate::controller::common::Deadlines;
 use crate::controller::device::{Device, Devices};
 use crate::controller::interface::BoardView;
-use crate::{DeviceName, KeyPart, UNKNOWN};
+use crate::{DeviceBug, DeviceName, KeyPart, UNKNOWN};
 
 /// This limit keeps a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DELETES_MAX: usize = 60;
@@ -75,7 +75,7 @@ impl ReportPublisher {
     ) -> Vec<(String, LeaseId)> {
         let mut orphans = Vec::new();
         for (name, keys) in board.keys.iter() {
-            if devices.contains(name) || board.config.bugs.has(Bug::RemovedReportStays) {
+            if devices.contains(name) || board.config.bugs.has(DeviceBug::RemovedReportStays) {
                 continue;
             }
             let Some(report) = keys.row(KeyPart::Info) else { continue };

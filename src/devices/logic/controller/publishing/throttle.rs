@@ -14,11 +14,12 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs, TxnOp};
+use solder_base::types::TxnOp;
 
 use super::budget::{Account, WriteBudget};
 use crate::controller::common::{Deadlines, Urgency};
 use crate::controller::device::Device;
+use crate::{DeviceBug, DeviceBugs};
 
 /// The WAL is written in blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -67,14 +68,14 @@ impl Throttle {
         &mut self,
         timer: &mut Deadlines,
         device: &mut Device,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> Option<Urgency> {
         let outbox = device.outbox();
         let urgency = outbox.due()?;
         if !outbox.has_failed() && outbox.is_held(timer) {
             return None;
         }
-        if bugs.has(Bug::SharedBudget) && !self.report_budget.allows(timer, &Account::Board) {
+        if bugs.has(DeviceBug::SharedBudget) && !self.report_budget.allows(timer, &Account::Board) {
             return None;
         }
 
@@ -124,7 +125,7 @@ impl Throttle {
         now: Duration,
         ops: &[TxnOp],
         reports: &[DueReport],
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) {
         let payload_bytes: usize = ops.iter().map(wal_bytes).sum();
         let bytes = (payload_bytes as u64).next_multiple_of(BLOCK_BYTES);
@@ -132,7 +133,7 @@ impl Throttle {
 
         for report in reports {
             let share = bytes.div_ceil(reports.len() as u64);
-            if bugs.has(Bug::SharedBudget) {
+            if bugs.has(DeviceBug::SharedBudget) {
                 self.report_budget.spend(now, &Account::Board, share);
                 continue;
             }

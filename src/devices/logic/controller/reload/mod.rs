@@ -20,8 +20,6 @@ mod retirement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::types::Bug;
-
 use self::renaming::renamed_rows;
 pub(super) use self::retirement::RetiredDevices;
 pub use self::retirement::Retirement;
@@ -29,7 +27,7 @@ use crate::controller::Controller;
 use crate::controller::common::{Timing, Urgency};
 use crate::controller::device::{Device, DeviceSpec};
 use crate::controller::saved::SavedState;
-use crate::{DeviceName, KeyPart, KeyRow, OldUnits, is_unit_replaced, remember_units};
+use crate::{DeviceBug, DeviceName, KeyPart, KeyRow, OldUnits, is_unit_replaced, remember_units};
 
 /// The devices of a board after a reload.
 #[derive(Clone, Debug, Default)]
@@ -259,7 +257,7 @@ impl Controller {
     /// Keeps the count of a retired counter for the next counter that has this name.
     fn remember_count(&mut self, name: &str, device: &Device) {
         if let Some(saved) = device.current_count()
-            && !self.config.bugs.has(Bug::ReloadLosesCount)
+            && !self.config.bugs.has(DeviceBug::ReloadLosesCount)
         {
             self.state_files.keep_count(name, &saved);
         }

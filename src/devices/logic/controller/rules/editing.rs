@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use solder_base::types::{Bugs, Revision};
+use solder_base::types::Revision;
 
 use super::RuleSet;
 use super::alarm::Alarm;
@@ -12,7 +12,7 @@ use super::stored::{Definitions, StoredAutomations};
 use crate::controller::cluster::DeviceKeys;
 use crate::controller::common::{Demand, StoredCause};
 use crate::controller::saved::SavedState;
-use crate::{Automation, DeviceName, Form, KeyPart};
+use crate::{Automation, DeviceBugs, DeviceName, Form, KeyPart};
 
 /// How the rules have been edited since the last poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -31,7 +31,7 @@ impl RuleSet {
         stored: &StoredAutomations,
         keys: &DeviceKeys,
         is_requested: bool,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> bool {
         let mode_edit = self.legacy.load(stored, keys, bugs);
         self.note_withdrawal(stored.active(), &mode_edit);

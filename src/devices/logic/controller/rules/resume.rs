@@ -1,11 +1,9 @@
 //! Takes the rules of an output through a restart.
 
-use solder_base::types::{Bug, Bugs};
-
 use super::RuleSet;
 use crate::controller::common::{Cause, Demand};
 use crate::controller::saved::{SavedRules, SavedState};
-use crate::{KeyPart, Level};
+use crate::{DeviceBug, DeviceBugs, KeyPart, Level};
 
 impl RuleSet {
     /// The rule that continues after a restart that has ended `on for`, even if it is a plain wire.
@@ -34,9 +32,9 @@ impl RuleSet {
     }
 
     /// Restores each automation, and clears the result. `resumes`: the output resumes its level.
-    pub(crate) fn restore(&mut self, saved: &SavedState, resumes: bool, bugs: Bugs) {
+    pub(crate) fn restore(&mut self, saved: &SavedState, resumes: bool, bugs: DeviceBugs) {
         for (part, member) in &mut self.members {
-            if bugs.has(Bug::WireForgets) && member.wire().is_some() {
+            if bugs.has(DeviceBug::WireForgets) && member.wire().is_some() {
                 member.set_overridden(true);
             } else {
                 member.restore(part, saved, resumes);

@@ -17,8 +17,7 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-use solder_device_logic::{Action, IfUnknown, Level, Trigger};
+use solder_device_logic::{Action, DeviceBug, DeviceBugs, IfUnknown, Level, Trigger};
 
 use super::Invariant;
 use crate::sim::board::{SimOutput, SimWire};
@@ -38,9 +37,9 @@ impl World {
             return;
         }
         // Most deliberate bugs leave an output on, and each must reach its own invariant.
-        let is_checked = self.bugs == Bugs::default()
-            || self.bugs.has(Bug::TimedSavedAsOn)
-            || self.bugs.has(Bug::WithdrawnRuleStaysOn);
+        let is_checked = self.bugs == DeviceBugs::default()
+            || self.bugs.has(DeviceBug::TimedSavedAsOn)
+            || self.bugs.has(DeviceBug::WithdrawnRuleStaysOn);
         if !is_checked {
             return;
         }

@@ -4,13 +4,11 @@
 use std::mem;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs};
-
 use super::forms;
 use crate::controller::cluster::DeviceKeys;
 use crate::controller::common::Origin;
 use crate::controller::rules::{RuleChange, RuleSet, RunningAutomation, StoredAutomations};
-use crate::{Combine, KeyPart, Level};
+use crate::{Combine, DeviceBug, DeviceBugs, KeyPart, Level};
 
 /// What a `RuleSet` must remember only for the older forms.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,15 +38,15 @@ impl LegacyState {
         &mut self,
         stored: &StoredAutomations,
         keys: &DeviceKeys,
-        bugs: Bugs,
+        bugs: DeviceBugs,
     ) -> ModeEdit {
         let has_named_rules = keys.rows().keys().any(|part| part.rule_name().is_some());
         let combine =
             match Combine::of_output(keys.text(KeyPart::Combine).as_deref(), has_named_rules) {
-                Combine::Any if bugs.has(Bug::AnyActsAsLatest) => Combine::Latest,
+                Combine::Any if bugs.has(DeviceBug::AnyActsAsLatest) => Combine::Latest,
                 combine => combine,
             };
-        let has_inactive = stored.has_inactive_rule() && !bugs.has(Bug::AllSkipsPausedRule);
+        let has_inactive = stored.has_inactive_rule() && !bugs.has(DeviceBug::AllSkipsPausedRule);
 
         let paused_wires = stored.paused().keys().filter(|part| part.input().is_some());
         self.paused_wires = paused_wires.cloned().collect();

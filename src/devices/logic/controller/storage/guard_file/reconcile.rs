@@ -6,14 +6,12 @@
 //! out of date. So the newer copy applies at startup, and the result is corrected once the board
 //! has *synced*: read its keys from the cluster. `bugs` enables deliberate faults for tests.
 
-use solder_base::types::Bug;
-
 use super::GuardFile;
-use crate::KeyPart;
 use crate::controller::cluster::KeyCache;
 use crate::controller::device::{Device, Devices};
 use crate::controller::interface::BoardView;
 use crate::controller::saved::{Guard, NO_VERSION, OffOverride, SavedState, UNREADABLE_LIMIT};
+use crate::{DeviceBug, KeyPart};
 
 impl GuardFile {
     /// Restores `off for` or `off keep` from the guard or from `saved`.
@@ -69,7 +67,7 @@ impl GuardFile {
         let Some(output) = devices.output_mut(name) else {
             return;
         };
-        if !board.link.has_synced() && board.config.bugs.has(Bug::LimitForgottenAtStart) {
+        if !board.link.has_synced() && board.config.bugs.has(DeviceBug::LimitForgottenAtStart) {
             return;
         }
 
