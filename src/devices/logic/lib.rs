@@ -62,6 +62,7 @@ mod references;
 mod registry;
 pub mod remote;
 mod report;
+pub mod reserves;
 mod row;
 mod rule;
 mod schedule;

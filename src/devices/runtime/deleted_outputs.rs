@@ -23,10 +23,10 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::system::act_as_owner;
 use solder_base::types::txn::{if_unchanged, put};
-use solder_base::types::{Error, KeyRange, NodeId, ReservePurpose, Revision, TxnOp, TxnRequest};
+use solder_base::types::{Error, KeyRange, NodeId, Revision, TxnOp, TxnRequest};
 use solder_cluster::board::record::DEFINED;
 use solder_cluster::member::Cluster;
-use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow};
+use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow, reserves};
 
 use super::key_reader::key_row;
 use super::settings::DeviceConfig;
@@ -217,7 +217,7 @@ async fn pause_below(cluster: &Cluster, owner: &str) -> Result<(), Error> {
         for chunk in rules.chunks(TXN_RULES_MAX) {
             let success = chunk.iter().map(replace_op).collect();
             let request = TxnRequest { success, ..TxnRequest::default() };
-            cluster.txn_with_reserve(request, ReservePurpose::Report).await?;
+            cluster.txn_with_reserve(request, reserves::REPORT).await?;
         }
         log::info!("paused the rules of {owner}, because it was removed");
     }

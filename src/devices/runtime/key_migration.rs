@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::blocking::unblock;
-use solder_base::types::{Error, ReservePurpose, Revision};
+use solder_base::types::{Error, Revision};
 use solder_cluster::member::Cluster;
-use solder_device_logic::{DeviceName, KeyPart, KeyRow};
+use solder_device_logic::{DeviceName, KeyPart, KeyRow, reserves};
 
 use super::key_reader::{KeyReader, key_row};
 use super::program_file::{self, Checksums, argument_checksums};
@@ -152,7 +152,7 @@ impl KeyMigration {
             let plan = self.current_plan(cluster).await?;
             let Some(request) = plan.request else { return Ok(()) };
 
-            match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
+            match cluster.txn_with_reserve(request, reserves::REPORT).await {
                 Ok(committed) if committed.succeeded => return Ok(()),
                 // A key has changed since it was read, so plan again.
                 Ok(_) => {}

@@ -178,9 +178,7 @@ impl Certificates {
         }
 
         let txn = TxnRequest { compare: Vec::new(), success: ops, failure: Vec::new() };
-        self.engine
-            .propose_from_reserve(txn, ReservePurpose::SafeCommand, Authority::Board)
-            .await?;
+        self.engine.propose_from_reserve(txn, ReservePurpose::SAFETY, Authority::Board).await?;
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use futures_lite::future::zip;
 use solder_api::CheckedWrite;
 use solder_base::types::{AlarmKind, Error, PutRequest, ReservePurpose};
 use solder_cluster::member::Applied;
-use solder_device_logic::{Command, DeviceName, Level, StoredCommand};
+use solder_device_logic::{Command, DeviceName, Level, StoredCommand, reserves};
 use solder_device_runtime::{CommandRequest, CommandSender};
 
 use super::{
@@ -124,13 +124,13 @@ async fn reserve_for(view: &View, writes: &DeviceWrites) -> Option<ReservePurpos
     for (device, command) in &writes.commands {
         let purpose =
             view.gateway().reserve_for(device, StoredCommand::parse(command).ok()?).await?;
-        is_needed |= purpose == ReservePurpose::SafeCommand;
+        is_needed |= purpose == reserves::SAFE_COMMAND;
     }
 
     // A write whose condition fails can be repeated forever, like a command that changes nothing.
     if is_needed && !writes.is_conditional {
-        Some(ReservePurpose::SafeCommand)
+        Some(reserves::SAFE_COMMAND)
     } else {
-        Some(ReservePurpose::RepeatedCommand)
+        Some(reserves::REPEATED_COMMAND)
     }
 }

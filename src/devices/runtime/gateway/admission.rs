@@ -6,6 +6,7 @@
 use solder_base::types::ReservePurpose;
 use solder_device_logic::{
     Action, Command, DeviceKind, DeviceName, DeviceRegistry, Failure, Health, Level, StoredCommand,
+    reserves,
 };
 
 use super::{CommandRequest, IfOffline};
@@ -120,7 +121,6 @@ pub(super) fn safe_action(
     // Commands that change nothing have their own reserve, so that a cron job cannot use up the
     // space for commands that matter.
     let is_repeated = state.health == Health::Healthy && state.level() == Some(action.level());
-    let purpose =
-        if is_repeated { ReservePurpose::RepeatedCommand } else { ReservePurpose::SafeCommand };
+    let purpose = if is_repeated { reserves::REPEATED_COMMAND } else { reserves::SAFE_COMMAND };
     Some((action, purpose))
 }

@@ -10,7 +10,7 @@
 //! `solder_device_logic::remote` explains the protocol between the two boards, and `ticket` how a
 //! delayed command is kept from undoing a later one.
 //!
-//! A [reserve](solder_base::types::ReservePurpose) lets a command put an output at its safe level
+//! A [reserve](solder_device_logic::reserves) lets a command put an output at its safe level
 //! even if the store is full.
 
 mod admission;

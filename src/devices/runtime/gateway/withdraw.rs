@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 
 use solder_base::types::txn::{delete, if_unchanged, put};
 use solder_base::types::{
-    Bytes, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, ReservePurpose,
-    Revision, TxnOp, TxnRequest,
+    Bytes, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp,
+    TxnRequest,
 };
 use solder_cluster::member::Cluster;
 use solder_device_logic::remote::Withdrawal;
-use solder_device_logic::{DeviceName, KeyPart};
+use solder_device_logic::{DeviceName, KeyPart, reserves};
 use solder_mvcc::store::RevRecord;
 
 /// The maximum number of earlier commands that are examined to find one without a lease.
@@ -166,6 +166,6 @@ async fn txn_if_unchanged(
     ops: Vec<TxnOp>,
 ) -> Result<bool, Error> {
     let request = if_unchanged(key, revision, ops);
-    let committed = cluster.txn_with_reserve(request, ReservePurpose::SafeCommand).await?;
+    let committed = cluster.txn_with_reserve(request, reserves::SAFE_COMMAND).await?;
     Ok(committed.succeeded)
 }

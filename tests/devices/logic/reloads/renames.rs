@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::txn::{delete, put};
-use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose};
-use solder_device_logic::{DeviceName, KeyPart, KeyRow};
+use solder_base::types::{Error, KeyRange, LeaseId};
+use solder_device_logic::{DeviceName, KeyPart, KeyRow, reserves};
 
 use crate::sim::{BoardId, World};
 use crate::store::unconditional;
@@ -116,7 +116,7 @@ impl World {
 
         if !ops.is_empty() {
             // The reserve lets this write succeed even if the store is over its quota.
-            self.commit(&unconditional(ops), Some(ReservePurpose::Report))?;
+            self.commit(&unconditional(ops), Some(reserves::REPORT))?;
         }
         Ok(())
     }

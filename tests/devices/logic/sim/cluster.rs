@@ -13,6 +13,7 @@ use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Error, ReservePurpose, TxnRequest};
+use solder_device_logic::reserves;
 
 use super::{BoardId, World};
 use crate::priorities::Observation;
@@ -122,7 +123,7 @@ impl World {
         // A fault can use up the reserve for device reports, but never that for "off" commands.
         let has_reserve = match reserve {
             None => false,
-            Some(ReservePurpose::Report) => self.now >= self.faults.no_report_reserve_until,
+            Some(reserves::REPORT) => self.now >= self.faults.no_report_reserve_until,
             Some(_) => true,
         };
         if self.rejects_all_writes() || (self.is_over_quota() && !has_reserve) {

@@ -54,20 +54,21 @@ impl Reserve {
 
 #[cfg(test)]
 mod tests {
-    use super::ReservePurpose::{RepeatedCommand, SafeCommand};
     use super::*;
+
+    const FREQUENT: ReservePurpose = ReservePurpose::new("frequent", 64 << 10);
 
     #[test]
     fn each_purpose_is_bounded_until_its_writes_are_compacted() {
         let mut reserve = Reserve::default();
-        assert!(reserve.try_spend(RepeatedCommand, RepeatedCommand.limit_bytes(), Revision(7)));
-        assert!(!reserve.try_spend(RepeatedCommand, 1, Revision(8)));
-        assert!(reserve.try_spend(SafeCommand, 1, Revision(8)));
+        assert!(reserve.try_spend(FREQUENT, FREQUENT.limit_bytes(), Revision(7)));
+        assert!(!reserve.try_spend(FREQUENT, 1, Revision(8)));
+        assert!(reserve.try_spend(ReservePurpose::SAFETY, 1, Revision(8)));
 
         reserve.refill(Revision(7));
-        assert!(!reserve.try_spend(RepeatedCommand, 1, Revision(9)));
+        assert!(!reserve.try_spend(FREQUENT, 1, Revision(9)));
 
         reserve.refill(Revision(8));
-        assert!(reserve.try_spend(RepeatedCommand, 1, Revision(9)));
+        assert!(reserve.try_spend(FREQUENT, 1, Revision(9)));
     }
 }

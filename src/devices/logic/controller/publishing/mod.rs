@@ -25,13 +25,13 @@ use solder_base::types::{Backoff, Bytes, Error, LeaseId, ReservePurpose, TxnOp, 
 
 use self::stale_keys::StaleKeys;
 use self::throttle::{DueReport, Throttle};
-use crate::BoardList;
 use crate::controller::cluster::{ClusterLink, KeyCache};
 use crate::controller::common::{Deadlines, Urgency};
 use crate::controller::conditions::UtcClock;
 use crate::controller::device::{Device, Devices, ReportContext, to_json};
 use crate::controller::interface::{BoardView, Config, Effect};
 use crate::controller::storage::GuardFile;
+use crate::{BoardList, reserves};
 
 /// The pauses after failed writes and lease requests. `freshness` relies on the longest pause.
 const WRITE_RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -132,7 +132,7 @@ impl ReportPublisher {
         devices: &mut Devices,
         board: BoardView,
     ) -> Vec<DueReport> {
-        let is_for_results = reserve == Some(ReservePurpose::CommandResult);
+        let is_for_results = reserve == Some(reserves::COMMAND_RESULT);
         let mut reports = Vec::new();
 
         for (name, device, timer) in devices.visit() {
@@ -281,7 +281,7 @@ fn next_reserve(devices: &Devices, link: &ClusterLink) -> Option<ReservePurpose>
             && !device.outbox().is_in_flight()
     };
     let has_result = devices.values().any(is_ready);
-    Some(if has_result { ReservePurpose::CommandResult } else { ReservePurpose::Report })
+    Some(if has_result { reserves::COMMAND_RESULT } else { reserves::REPORT })
 }
 
 pub(crate) fn board_list(config: &Config, devices: &Devices) -> BoardList {

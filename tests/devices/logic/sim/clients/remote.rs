@@ -13,7 +13,7 @@ use std::time::Duration;
 use solder_base::types::txn::{delete, if_unchanged, put};
 use solder_base::types::{CallTimeouts, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
-use solder_device_logic::{Failure, KeyPart, Level, Outcome, Report};
+use solder_device_logic::{Failure, KeyPart, Level, Outcome, Report, reserves};
 
 use super::{Command, CommandId};
 use crate::sim::{BoardId, World};
@@ -37,7 +37,7 @@ impl World {
     pub(super) fn send_remote_command(&mut self, id: CommandId) {
         // A store that is over its quota grants no lease, but keeps a reserve for "off" commands.
         let uses_reserve = self.is_over_quota() && self.commands[id].action.is_safe(Level::OFF);
-        let reserve = uses_reserve.then_some(ReservePurpose::SafeCommand);
+        let reserve = uses_reserve.then_some(reserves::SAFE_COMMAND);
 
         let write = move |world: &mut World| world.write_command(id, reserve);
         self.send_request(
@@ -134,7 +134,7 @@ impl World {
         self.record_coverage("withdrawals");
         let set_key = self.commands[id].key(&KeyPart::Set);
         let request = if_unchanged(set_key, revision, self.revert_ops(id, revision));
-        let is_reverted = self.commit(&request, Some(ReservePurpose::SafeCommand))?;
+        let is_reverted = self.commit(&request, Some(reserves::SAFE_COMMAND))?;
 
         // If `set` has changed, either the board has claimed the command, or another write has
         // replaced it. A newer `reason` means that a claim is possible. Without one, the command
