@@ -72,14 +72,15 @@ pub enum Credentials {
     Header,
     /// Like `Header`, but browsers may send a cookie instead.
     Cookie,
-    /// Like `Header`, but the status is 403.
-    Consul,
+    /// Like `Header`, but the status is 403, for clients to which 401 means that the server does
+    /// not use tokens.
+    HeaderOr403,
 }
 
 impl Credentials {
     /// Returns whether a client that needs a credential never reaches the handler without one.
     pub(super) fn is_required(self) -> bool {
-        matches!(self, Credentials::Header | Credentials::Cookie | Credentials::Consul)
+        matches!(self, Credentials::Header | Credentials::Cookie | Credentials::HeaderOr403)
     }
 }
 

@@ -32,7 +32,8 @@ pub(super) fn route(exchange: &Exchange<'_>) -> ExtensionRoute {
     let token = candidates.into_iter().flatten().find(|token| !token.is_empty());
 
     ExtensionRoute {
-        credentials: Credentials::Consul,
+        // To Consul's clients, status 401 means that the server does not use tokens.
+        credentials: Credentials::HeaderOr403,
         class: if is_blocking { RequestClass::LongWait } else { RequestClass::Ordinary },
         token: token.map(<[u8]>::to_vec),
         // The ID of an instance or a check may contain `//` or `..`.

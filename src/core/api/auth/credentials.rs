@@ -78,8 +78,7 @@ pub(crate) async fn send_unauthorized(
             };
             exchange.reply(text_head(error.status()), text).await
         }
-        // To Consul's clients, status 401 means that the server does not use tokens.
-        Credentials::Consul if error.code == Code::Unauthenticated => {
+        Credentials::HeaderOr403 if error.code == Code::Unauthenticated => {
             let text = format!("Permission denied: {}\n", error.text());
             exchange.reply(text_head(status::FORBIDDEN), text.as_bytes()).await
         }

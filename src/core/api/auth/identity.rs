@@ -8,7 +8,7 @@
 //!   Authorization: Basic ..             an access token, or a user's name and password
 //!   Authorization: .., Bearer ..        an access token or a login token
 //!   Grpc-Metadata-Token: ..             either kind of token, from etcd clients
-//!   X-Consul-Token: .., ?token=..       either kind of token, on Consul's routes
+//!   (`ExtensionRoute::token`)           either kind of token, where an extension has found it
 //!   Cookie: ..                          either kind of token, from the web UI
 //!   Sec-WebSocket-Protocol: Bearer, ..  either kind of token, from scripts in browsers
 //!   (none)                              the user named in the client certificate
@@ -217,7 +217,7 @@ impl Api {
     }
 
     /// Tells an access token, which may be expired or mistyped, from the credentials that mean
-    /// nothing while authentication is disabled: etcd's and Consul's tokens, and users' passwords.
+    /// nothing while authentication is disabled: other servers' tokens, and users' passwords.
     pub(crate) fn is_meant_as_access_token(&self, name: &str, is_well_formed: bool) -> bool {
         let is_token_name = self.member.auth().is_token_name(name);
         if self.member.auth().users().users.contains_key(name) {

@@ -53,8 +53,8 @@ impl List {
         List::new(json_head(&[NO_SNIFF]), json + "\n")
     }
 
-    /// Encodes the rows once for all clients, unless the result is too large to hold. Consul repeats
-    /// an instance's tags in each check, so a result can be many times larger than the catalog.
+    /// Encodes the rows once for all clients, unless the result is too large to hold. Rows may
+    /// repeat data, so a result can be many times larger than the keys that it is built from.
     pub async fn encode_rows(mut self) -> List {
         let ListBody::Rows(rows) = &self.body else { return self };
 
