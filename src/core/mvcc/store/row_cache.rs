@@ -32,8 +32,8 @@ const BLOCK_ROWS: usize = 32;
 /// Larger rows are not cached, because looking them up costs little compared with copying them.
 const ROW_BYTES_MAX: u64 = 2 << 10;
 
-/// The limit on the total size of all blocks: about 10 000 rows of 150 bytes. A board's device
-/// state is far smaller. Memory is only allocated as ranges are read.
+/// The limit on the total size of all blocks: about 10 000 rows of 150 bytes. The ranges that a
+/// board reads repeatedly are far smaller. Memory is only allocated as ranges are read.
 const BYTES_MAX: usize = 2 << 20;
 
 /// The memory overhead of a block: its slot in the tree (half empty at worst) and four allocations.

@@ -108,7 +108,7 @@ mod tests {
     fn private_and_visible_ranges_do_not_widen_each_other() {
         let drains = KeyRange::prefix(b"/_solder/drains/");
         let mut interest = KeyInterest::default();
-        interest.add(&KeyRange::prefix(b"services/"), false);
+        interest.add(&KeyRange::prefix(b"config/"), false);
         interest.add(&drains, false);
         assert!(interest.contains(b"/_solder/drains/1"));
         assert!(!interest.contains(b"lamp"));

@@ -23,7 +23,7 @@ use crate::store::{
 };
 
 /// A salvage keeps about 100 bytes of memory for each row. This limits it to about six times the
-/// memory for pending changes, so that it cannot get the process and its devices killed.
+/// memory for pending changes, so that it cannot get the whole process killed.
 const PENDING_BYTES_PER_ROW: u64 = 16;
 
 /// Returns the WAL's entries after a database's last entry. `None`: the WAL lacks that entry.
