@@ -193,7 +193,9 @@ impl FuzzedNode {
         panic!("the node creates work without end: {:?}", self.node.status());
     }
 
-    fn check(&self) {
+    fn check(&mut self) {
+        self.node.check_invariants();
+
         let status = self.node.status();
         let held = status.last.index.0 - status.before.index.0;
         assert!(

@@ -33,6 +33,8 @@
 //! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append
 //!   acknowledgement.
 //!
+//! `node/invariants.rs` has the invariants of a single node, which debug builds check at each step.
+//!
 //! Only one order is required: a connection's handshake and history report precede its messages.
 //!
 //! The caller owns the disk, sockets, clocks and threads, and exits on a fatal error. Time is

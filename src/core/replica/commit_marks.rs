@@ -59,6 +59,10 @@ impl CommitMarks {
         self.marked = committed.index;
         Some(committed)
     }
+
+    pub(super) fn check_invariants(&self, node: &Node) {
+        assert!(self.marked <= node.commit(), "an uncommitted entry is marked as committed");
+    }
 }
 
 /// The committed entry, if it is worth a separate write.

@@ -21,6 +21,7 @@
 //!   is too far behind for the log.
 //! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
 //! - `commit_marks`: decides when to write the commit index to the WAL.
+//! - `invariants`: what debug builds check after each event.
 //! - `boot`: opens the WAL, and reconciles it with the store.
 //!
 //! Three modules stand beside the state machine: `autopilot` chooses the voters, `comparison` compares
@@ -41,6 +42,7 @@ mod commit_marks;
 pub mod comparison;
 mod effect;
 mod event;
+mod invariants;
 pub mod jobs;
 mod peer_message;
 mod peer_request;

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use solder_base::types::{Bytes, MembershipChange, ProposalId, Term};
+use solder_base::types::{Bytes, HAS_TEST_HOOKS, MembershipChange, ProposalId, Term};
 
 #[derive(Clone, Debug)]
 pub(super) enum Proposal {
@@ -127,6 +127,10 @@ impl PendingProposals {
 
     /// Drops proposals that no client waits for any more, because their time ran out.
     pub(super) fn retain(&mut self, is_pending: impl Fn(ProposalId) -> bool) {
+        if HAS_TEST_HOOKS && self.bytes > 0 {
+            self.check_each_proposal();
+        }
+
         self.forwarded.retain(|id, _| is_pending(*id));
         self.queued.retain(|id, _| is_pending(*id));
 
@@ -143,6 +147,27 @@ impl PendingProposals {
 
     fn queued_bytes(&self) -> u64 {
         self.queued.values().map(Proposal::bytes).sum()
+    }
+
+    /// `term` is the node's current term.
+    pub(super) fn check_invariants(&self, term: Term) {
+        match self.forwarded.last_key_value() {
+            Some((_, newest)) => assert!(newest.term <= term, "forwarded in a future term"),
+            None => assert!(self.bytes == 0 || !self.queued.is_empty(), "bytes have leaked"),
+        }
+    }
+
+    /// Visits every proposal, so it runs once per tick instead of after each event.
+    fn check_each_proposal(&self) {
+        let copies = self.forwarded.values().map(|forwarded| &forwarded.proposal);
+        let mut sizes = copies.chain(self.queued.values()).map(Proposal::bytes);
+        assert!(self.bytes == sizes.clone().sum::<u64>(), "the proposals' bytes are miscounted");
+        let is_within_limit = self.bytes <= self.bytes_max || sizes.any(|size| size == self.bytes);
+        assert!(is_within_limit, "only a single proposal may exceed the limit");
+
+        // `oldest_forwarded_before` looks only at the first proposal.
+        let terms = self.forwarded.values().map(|forwarded| forwarded.term);
+        assert!(terms.is_sorted(), "a retry could overtake a newer proposal");
     }
 }
 

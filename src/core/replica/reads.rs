@@ -102,6 +102,10 @@ impl ReadBatcher {
             None => Vec::new(),
         }
     }
+
+    pub(super) fn check_invariants(&self) {
+        assert!(self.queued.is_empty() || !self.is_idle(), "reads wait for no request");
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Error, Index, NodeId, Outcome, ProposalId, Term};
+use solder_raft::Node;
 
 use super::{Effect, RequestId, RequestResult};
 
@@ -249,6 +250,15 @@ impl PendingRequests {
         });
 
         self.confirmed.retain(|read| self.requests.contains_key(&read.number));
+    }
+
+    pub(super) fn check_invariants(&self, node: &Node, requests_max: usize) {
+        assert!(self.requests.len() <= requests_max, "too many pending requests");
+
+        let serves_reads = !node.is_catching_up() && !node.has_history_conflict();
+        if serves_reads && let Some(read) = self.confirmed.first() {
+            assert!(read.index > node.applied_index(), "a read waits for an applied entry");
+        }
     }
 }
 

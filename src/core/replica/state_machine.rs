@@ -174,6 +174,7 @@ impl Replica {
     pub fn start(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.drain_ready(&mut effects);
+        self.check_invariants();
         effects
     }
 
@@ -227,6 +228,8 @@ impl Replica {
         if self.node.role() != Role::Leader || self.node.is_caretaker() {
             self.sender.stop(&mut effects);
         }
+
+        self.check_invariants();
         effects
     }
 
@@ -429,6 +432,20 @@ impl Replica {
             entries: Vec::new(),
             committed: Some(committed),
         }))
+    }
+
+    /// The part of `check_invariants` that needs this file's private fields.
+    pub(super) fn check_private_state(&self) {
+        assert!(self.last_leader == self.node.leader(), "a leader change went unnoticed");
+        if let Some(newest) = self.unsynced_messages.back() {
+            assert!(newest.ticket == self.last_ticket, "messages wait for the wrong write");
+        }
+        let has_written = self.last_ticket > WriteTicket(0);
+        assert!(self.wal_restart.is_none() || !has_written, "appended to a damaged WAL");
+
+        self.marks.check_invariants(&self.node);
+        self.sender.check_invariants(&self.node);
+        self.receiver.check_invariants(&self.node);
     }
 
     /// Raft's state, for status reports, the owner of the log, and tests.

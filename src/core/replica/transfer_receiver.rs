@@ -253,6 +253,11 @@ impl TransferReceiver {
     fn decline(&self, to: NodeId, session: TransferSession, node: &Node) -> Effect {
         self.send_effect(to, session, TransferMessage::Decline { committed: self.committed(node) })
     }
+
+    pub(super) fn check_invariants(&self, node: &Node) {
+        let is_idle = self.stage == ReceiveState::Idle;
+        assert!(is_idle || node.is_catching_up(), "applies entries while it receives a store");
+    }
 }
 
 /// Returns whether `node` needs a store that has applied the entries up to `offered`.

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{KeyRev, NodeId};
 use solder_mvcc::store::TransferBase;
-use solder_raft::Node;
+use solder_raft::{Node, Role};
 
 use super::{
     Effect, Options, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage,
@@ -334,6 +334,15 @@ impl TransferSender {
         message: TransferMessage,
     ) -> Effect {
         Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
+    }
+
+    pub(super) fn check_invariants(&self, node: &Node) {
+        let running = self.transfers.len();
+        assert!(running <= self.transfers_max, "too many transfers");
+        assert!(self.queue.is_empty() || running == self.transfers_max, "a peer waits needlessly");
+
+        let may_send = node.role() == Role::Leader && !node.is_caretaker();
+        assert!(running == 0 || may_send, "only a leader with a usable store sends it");
     }
 }
 

@@ -68,10 +68,15 @@ fn start_after_power_cut(membership: Membership) -> Node {
     Node::new(options(true), state, fastrand::Rng::with_seed(1))
 }
 
+fn tick(node: &mut Node) {
+    node.tick();
+    node.check_invariants();
+}
+
 /// Ticks until the node campaigns, and returns the number of ticks.
 fn ticks_until_campaign(node: &mut Node) -> u32 {
     let campaigns = |_: &u32| {
-        node.tick();
+        tick(node);
         node.role() != Role::Follower
     };
     (1..2000).find(campaigns).expect("the node campaigns")
@@ -81,6 +86,7 @@ fn ticks_until_campaign(node: &mut Node) -> u32 {
 fn deliver(node: &mut Node, from: u64, term: u64, message: Message) -> Vec<Message> {
     node.step(Envelope { from: NodeId(from), to: OWN_ID, term: Term(term), message });
     let ready = node.ready();
+    node.check_invariants();
     ready.send.into_iter().chain(ready.send_after_persist).map(|sent| sent.message).collect()
 }
 
@@ -156,7 +162,7 @@ fn writes_nothing_without_a_peer() {
         node.store_damaged();
 
         for _ in 0..200 {
-            node.tick();
+            tick(&mut node);
             assert_eq!(node.ready().persist, None);
         }
     }
@@ -319,7 +325,7 @@ fn a_voter_that_keeps_reconnecting_does_not_prolong_the_wait() {
     for _ in 0..600 {
         node.on_handshake(NodeId(2), INTACT);
         assert_eq!(node.power_cut_wait().map(|wait| wait.voters), Some(vec![NodeId(3)]));
-        node.tick();
+        tick(&mut node);
     }
 
     assert!(grants_vote(&mut node, 2, 6));
@@ -333,12 +339,12 @@ fn votes_only_for_the_longest_log_after_the_wait() {
     node.on_handshake(NodeId(2), INTACT);
     node.on_handshake(NodeId(3), INTACT);
     for _ in 0..500 {
-        node.tick();
+        tick(&mut node);
     }
 
     node.on_handshake(NodeId(4), PeerMemory { last: EntryId::new(5, 11), ..INTACT });
     for _ in 0..630 {
-        node.tick();
+        tick(&mut node);
     }
 
     assert!(!grants_vote(&mut node, 2, 6));
@@ -351,7 +357,7 @@ fn a_leader_ends_the_wait_after_a_power_cut() {
 
     for _ in 0..=10 {
         deliver(&mut node, 2, 5, HEARTBEAT);
-        node.tick();
+        tick(&mut node);
     }
 
     assert_eq!(node.leader(), Some(NodeId(2)));

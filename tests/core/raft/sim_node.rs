@@ -49,7 +49,9 @@ impl SimNode {
     /// Takes the node's `Ready`, and queues its write and its committed entries. The caller handles
     /// the rest.
     pub(super) fn ready(&mut self) -> Ready {
+        self.raft.check_invariants();
         let mut ready = self.raft.ready();
+        self.raft.check_invariants();
         self.unapplied.extend(ready.apply.iter().cloned());
 
         if let Some(persist) = ready.persist.clone() {
@@ -74,6 +76,7 @@ impl SimNode {
         // Reporting a ticket also reports all earlier tickets.
         if let Some(ticket) = last_ticket {
             self.raft.persisted(ticket);
+            self.raft.check_invariants();
         }
         released
     }
@@ -88,6 +91,7 @@ impl SimNode {
         let applied = self.store.applied().index;
         if applied > Index(0) {
             self.raft.applied(applied);
+            self.raft.check_invariants();
         }
     }
 

@@ -99,6 +99,7 @@ impl TimedCluster {
             }
             _ => self.raft(receiver).step(envelope),
         }
+        self.raft(receiver).check_invariants();
     }
 
     fn leader(&self) -> Option<usize> {

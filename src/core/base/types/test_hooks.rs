@@ -10,7 +10,7 @@ use std::{env, fs, process, thread};
 /// How often a paused process checks whether it may continue.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Whether this build has the test hooks and the deliberate bugs.
+/// Whether this build has the test hooks, the deliberate bugs and the checks of invariants.
 pub const HAS_TEST_HOOKS: bool = cfg!(debug_assertions);
 
 /// Reads an environment variable that only has an effect in a debug build.

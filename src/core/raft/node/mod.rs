@@ -5,6 +5,7 @@ mod additions;
 mod catch_up;
 mod election;
 mod follower;
+mod invariants;
 mod leader;
 mod membership;
 mod requests;
@@ -15,6 +16,7 @@ use std::mem;
 
 use solder_base::types::{HardState, Index, NodeId, Term};
 
+use self::invariants::Watermarks;
 use self::requests::LeaderRequest;
 pub use self::status::{Role, Status};
 use crate::additions::disk::Disk;
@@ -39,6 +41,7 @@ pub struct Node {
     rng: fastrand::Rng,
     /// The output so far for the next `Ready`.
     out: Ready,
+    watermarks: Watermarks,
 
     // Solder's additions to the thesis.
     rollback: Rollback,
@@ -90,6 +93,7 @@ impl Node {
             tail: LogTail::default(),
             rng,
             out: Ready::default(),
+            watermarks: Watermarks::default(),
             rollback,
             histories: Histories::default(),
             disk: Disk::new(restored.is_store_damaged),

@@ -377,6 +377,23 @@ impl RaftLog {
             pins.iter().filter(|pin| pin.after.is_some_and(|after| after <= self.before.index));
         covering.map(|pin| pin.extra_bytes).max().unwrap_or(0)
     }
+
+    /// Checks the order of the indexes in the module's header. `term` is the node's current term.
+    pub(crate) fn check_invariants(&self, term: Term) {
+        let RaftLog { commit, applied, applying, durable, written, .. } = *self;
+        let before = self.before.index;
+        let last = self.last();
+
+        assert!(before <= applied && before <= durable, "an entry has left memory too early");
+        assert!(applied <= applying && applying <= commit, "applies an uncommitted entry");
+        assert!(commit <= last.index, "a committed entry is missing");
+        assert!(durable <= written && written <= last.index, "an unwritten entry is durable");
+
+        let pending_end = self.writes.back().map_or(durable, |write| write.last);
+        assert!(pending_end == written, "a pending write was forgotten");
+        assert!(last.index.0 - before.0 == self.slots.len() as u64, "the log has a gap");
+        assert!(last.term <= term, "an entry is from a future term");
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use solder_base::types::{Entry, Index, Membership, NodeId, Payload};
 
+use super::log::RaftLog;
 use super::queue::pop_front_if;
 
 /// The committed membership, and the membership after each uncommitted change.
@@ -68,6 +69,18 @@ impl MembershipTracker {
         while let Some(change) = pop_front_if(&mut self.changes, |change| change.index <= commit) {
             self.committed = change.membership;
         }
+    }
+
+    pub(crate) fn uncommitted_count(&self) -> usize {
+        self.changes.len()
+    }
+
+    pub(crate) fn check_invariants(&self, log: &RaftLog) {
+        let (Some(oldest), Some(newest)) = (self.changes.front(), self.changes.back()) else {
+            return;
+        };
+        assert!(oldest.index > log.commit(), "a committed change can still be undone");
+        assert!(newest.index <= log.last().index, "a change has outlived its entry");
     }
 }
 

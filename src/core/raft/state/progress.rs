@@ -134,6 +134,27 @@ impl Progress {
         self.stage == ProgressState::Replicate
             && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
+
+    pub(crate) fn check_invariants(&self, log: &RaftLog, window_bytes: u64) {
+        let Progress { stage, matched, next, ref flow, .. } = *self;
+        let last = log.last().index;
+        assert!(matched <= last, "a peer has acknowledged an entry that does not exist");
+        assert!(Index(0) < next && next <= last.next(), "the next entry is outside the log");
+        assert!(self.sent_commit <= log.commit(), "an uncommitted entry was sent as committed");
+
+        // During a catch-up and the probe after it, `next` may be behind a late acknowledgement.
+        assert!(stage != ProgressState::Replicate || matched < next, "resends a matched entry");
+        assert!(stage == ProgressState::Probe || !flow.probe_in_flight, "a stray probe");
+
+        let Some(newest) = flow.in_flight.back() else {
+            assert!(flow.in_flight_bytes == 0, "the window has leaked bytes");
+            return;
+        };
+        assert!(stage == ProgressState::Replicate, "pipelines Appends too early");
+        assert!(matched < newest.last && newest.last.next() == next, "the window is outdated");
+        // Only the newest Append may exceed the window.
+        assert!(flow.in_flight_bytes - newest.bytes <= window_bytes, "the window is overfull");
+    }
 }
 
 // What the leader sends.

@@ -69,4 +69,13 @@ impl ReadQueue {
     pub(crate) fn into_waiting(self) -> impl Iterator<Item = (NodeId, ProposalId)> {
         self.waiting.into_iter().map(|read| (read.from, read.id))
     }
+
+    /// `last` is the end of the leader's log.
+    pub(crate) fn check_invariants(&self, reads_max: usize, last: Index) {
+        assert!(self.waiting.len() <= reads_max, "too many waiting reads");
+        if let Some(newest) = self.waiting.back() {
+            assert!(newest.round <= self.round + 1, "the next round would not confirm a read");
+            assert!(newest.index <= last, "a read waits for an entry that does not exist");
+        }
+    }
 }

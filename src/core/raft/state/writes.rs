@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{HardState, Index, NodeId};
+use solder_base::types::{HardState, Index, NodeId, Term};
 
 use super::queue::pop_front_if;
 use crate::WriteTicket;
@@ -94,5 +94,13 @@ impl PendingWrites {
             self.max_index = self.max_index.max(write.last);
         }
         self.max_index
+    }
+
+    /// `term` is the node's current term.
+    pub(crate) fn check_invariants(&self, term: Term) {
+        let is_ascending = self.durable.term <= self.issued.term && self.issued.term <= term;
+        assert!(is_ascending, "the term on disk would go back");
+        assert!(!self.is_idle() || self.durable == self.issued, "a write was forgotten");
+        assert!(self.in_flight.len() <= IN_FLIGHT_MAX, "too many pending writes");
     }
 }

@@ -29,7 +29,7 @@ fn tolerates_arbitrary_messages() {
             if u.ratio(2, 3)? {
                 stabilize(&mut node);
             }
-            assert_invariants(&node);
+            assert_memory_is_bounded(&node);
         }
         Ok(())
     })
@@ -105,6 +105,7 @@ fn give_random_input(u: &mut Unstructured, node: &mut SimNode) -> Result<()> {
         0 => {
             for _ in 0..u.int_in_range(1..=12)? {
                 raft.tick();
+                raft.check_invariants();
             }
         }
         1 => raft.propose(generate::request_id(u)?, vec![0; u.int_in_range(0..=300)?].into()),
@@ -115,14 +116,12 @@ fn give_random_input(u: &mut Unstructured, node: &mut SimNode) -> Result<()> {
         }
         _ => raft.step(generate::envelope(u, raft)?),
     }
+    raft.check_invariants();
     Ok(())
 }
 
-fn assert_invariants(node: &SimNode) {
+fn assert_memory_is_bounded(node: &SimNode) {
     let status = node.raft.status();
-    assert!(status.durable <= status.last.index, "{status:?}");
-    assert!(status.commit <= status.last.index, "{status:?}");
-    assert!(status.applied <= status.commit, "{status:?}");
 
     // The node must keep an entry in memory until it is both applied and durable. The bound is
     // generous because empty entries do not count towards the size limits.
@@ -139,6 +138,7 @@ fn append(ids: &[EntryId]) -> Message {
 /// Delivers a message from the leader. The resulting writes are queued, but not synced.
 fn receive(node: &mut SimNode, message: Message) {
     node.raft.step(Envelope { from: LEADER, to: NODE, term: Term(LEADER_TERM), message });
+    node.raft.check_invariants();
     while node.raft.has_ready() {
         node.ready();
     }

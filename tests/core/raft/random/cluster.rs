@@ -155,6 +155,7 @@ impl RandomCluster {
     fn deliver(&mut self, envelope: Envelope) {
         if let Some(receiver) = self.nodes.get_mut(&envelope.to) {
             receiver.raft.step(envelope);
+            receiver.raft.check_invariants();
         }
     }
 
@@ -311,6 +312,7 @@ impl RandomCluster {
     /// Collects the output of every node, and checks it.
     fn poll_all(&mut self) -> CheckResult {
         for (&id, node) in &mut self.nodes {
+            node.raft.check_invariants();
             if node.raft.has_ready() {
                 let ready = node.ready();
                 // One `Ready` must contain all the work that the node has.

@@ -90,12 +90,15 @@ impl RelayCluster {
             if let Some(entry) = ready.apply.last() {
                 node.applied(entry.index());
             }
+            node.check_invariants();
 
             self.errors.extend(ready.refused.into_iter().map(|request| request.error));
             for envelope in ready.send {
                 self.sent.push(envelope.clone());
                 if !self.broken_links.contains(&(id, envelope.to.0)) {
-                    self.node_mut(envelope.to.0).step(envelope);
+                    let receiver = self.node_mut(envelope.to.0);
+                    receiver.step(envelope);
+                    receiver.check_invariants();
                 }
             }
         }
@@ -105,6 +108,7 @@ impl RelayCluster {
         for _ in 0..count {
             for node in self.nodes.values_mut() {
                 node.tick();
+                node.check_invariants();
             }
             self.stabilize();
         }

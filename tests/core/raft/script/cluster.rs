@@ -137,6 +137,7 @@ impl ScriptCluster {
 
     /// Does the work that a node requests, until it has no more.
     fn poll(&mut self, id: NodeId) -> ScriptResult {
+        self.raft(id)?.check_invariants();
         while self.raft(id)?.has_ready() {
             let ready = self.node(id)?.ready();
             self.print_ready(id, &ready);

@@ -156,4 +156,8 @@ impl Disk {
         let Some(full) = &self.full else { return false };
         full.ticks_since_append.is_some_and(|ticks| ticks < state.options.election_ticks)
     }
+
+    pub(crate) fn check_invariants(&self, state: &State) {
+        assert!(!self.is_store_damaged || state.catching_up, "applies entries to a damaged store");
+    }
 }

@@ -171,4 +171,10 @@ impl Histories {
         self.found.insert(peer, HistoryConflict { peer, shared, own_last, peer_last });
         false
     }
+
+    pub(crate) fn check_invariants(&self, state: &State) {
+        let takes_part = state.leader.is_some() || state.is_candidate();
+        assert!(!takes_part || !self.has_conflict(state), "takes part despite a conflict");
+        assert!(self.reports.len() <= REPORTS_MAX, "too many history reports");
+    }
 }

@@ -211,4 +211,8 @@ impl Source {
         }
         self.subscribers.values().map(|subscriber| subscriber.quiet_ticks).max().unwrap_or(0)
     }
+
+    pub(crate) fn check_invariants(&self, state: &State) {
+        assert!(self.subscribers.len() <= 2 * state.options.relay_fanout, "too many subscribers");
+    }
 }

@@ -183,6 +183,20 @@ impl Rollback {
         self.restart.end();
         Some(Notice::Recovered { last: state.log.last() })
     }
+
+    pub(crate) fn check_invariants(&self, state: &State) {
+        let is_follower = !state.is_leader() && !state.is_candidate();
+        assert!(self.is_trusted() || is_follower, "leads or campaigns on untrusted storage");
+
+        match self.storage {
+            Storage::Unchecked(_) => assert!(state.leader.is_none(), "follows before the check"),
+            Storage::Trusted => {}
+            Storage::RolledBack(_) => {
+                let vote = state.hard_state.vote;
+                assert!(vote == Some(ROLLED_BACK), "a restart would forget the rollback");
+            }
+        }
+    }
 }
 
 // The node's questions.

@@ -210,6 +210,11 @@ impl RelayTree {
         let matching = self.learners.iter().filter(|(_, learner)| predicate(learner));
         matching.map(|(id, _)| *id).collect()
     }
+
+    pub(crate) fn check_invariants(&self, state: &State) {
+        let expected = if state.is_leader() { state.members.latest().learners.len() } else { 0 };
+        assert!(self.learners.len() == expected, "the relay tree has outdated learners");
+    }
 }
 
 /// The healthy peers that the leader feeds directly, and that have acknowledged the commit index of
