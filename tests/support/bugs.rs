@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use solder_base::types::Bug;
 
 /// The bugs that the cluster simulator in `tests/core/simulation` must find.
-pub const STORE_BUGS: [Bug; 18] = [
+pub const STORE_BUGS: [Bug; 30] = [
     Bug::VoteNotSynced,
     Bug::AckBeforeSync,
     Bug::PersistedByIndexAlone,
@@ -28,6 +28,18 @@ pub const STORE_BUGS: [Bug; 18] = [
     Bug::RelayUncommitted,
     Bug::CommitUnmatched,
     Bug::RepairingMemberVotes,
+    Bug::ComparesOnlyOnce,
+    Bug::DisputeNeverStops,
+    Bug::OneWitnessOutvotes,
+    Bug::ConflictForgotten,
+    Bug::RecheckNotRepeated,
+    Bug::NoSuccessor,
+    Bug::QuotaIgnored,
+    Bug::DiskAlarmStays,
+    Bug::FullMapNeverCopied,
+    Bug::HungDiskIgnored,
+    Bug::PromotesUntested,
+    Bug::RevocationSavedLate,
 ];
 
 /// Returns the cases for the bug that `BUG` names, or all cases if `BUG` is unset.

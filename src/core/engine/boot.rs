@@ -107,7 +107,7 @@ impl Loader<'_> {
         mut disk: D,
     ) -> Result<Storage<D>, LoadError> {
         let options = self.options;
-        let mut access = SavedAccess::load(self.host.clone(), options.ids);
+        let mut access = SavedAccess::load(self.host.clone(), options);
         let backend = database.backend.clone();
         let found = self.choose_store(database, access.rules(), &mut disk);
 
@@ -188,7 +188,7 @@ impl Loader<'_> {
 
         LoadedMember {
             replica: self.new_replica(BootState { restored, log_start: None, committed: applied }),
-            access: SavedAccess::load(self.host.clone(), self.options.ids),
+            access: SavedAccess::load(self.host.clone(), self.options),
             repairs: self.repairs,
             host: self.host,
             inbox: Arc::default(),

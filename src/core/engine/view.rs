@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use solder_base::types::{Index, NodeId, Revision, Term};
+use solder_base::types::{Bug, Index, NodeId, Revision, Term};
 use solder_raft::{Node, Role};
 use solder_replica::Replica;
 
@@ -38,6 +38,10 @@ impl View {
     /// The time on the clocks of leases, watches and autopilot.
     pub(crate) fn uptime(&self) -> Duration {
         self.now - self.started_at
+    }
+
+    pub(crate) fn has_bug(&self, bug: Bug) -> bool {
+        self.options.bugs.has(bug)
     }
 
     pub(crate) fn members_mut(&mut self) -> &mut Members {

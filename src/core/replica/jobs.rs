@@ -1,4 +1,4 @@
-//! The store operations behind `Effect::Apply` and `Effect::Transfer`. The owner of the store runs
+//! The store operations behind `Effect::Transfer`. The owner of the store runs
 //! them one at a time.
 //!
 //! `Replica` makes all decisions. These functions only carry them out.
@@ -8,39 +8,12 @@
 //! (`after`) is the position in history up to which the receiver has all records. A *flush* writes
 //! the store's pending changes to disk.
 
-use solder_base::types::{Entry, EntryId, KeyRev, Lineage, NodeId, Payload, ProposalId};
+use solder_base::types::{EntryId, KeyRev, Lineage, NodeId};
 use solder_mvcc::store::{
-    ApplyStatus, CHECK_SLICE, CheckTicket, ReceiveResult, SliceLimits, Store, StoreError,
-    TransferId,
+    CHECK_SLICE, CheckTicket, ReceiveResult, SliceLimits, Store, StoreError, TransferId,
 };
 
-use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
-
-/// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry.
-/// Returns `None` if only part of the entry was applied. Call again with the same entry once
-/// `Store::pending_full` is false, which means that more unflushed changes fit in memory.
-///
-/// Errors are fatal: a command that this version does not know, or an unreadable store.
-pub fn apply(
-    store: &mut Store,
-    entry: &Entry,
-    origin: NodeId,
-) -> Result<Option<Event>, StoreError> {
-    let ApplyStatus::Done(outcome) = store.apply(entry)? else { return Ok(None) };
-
-    let outcomes = match proposal_of(entry) {
-        Some(id) if id.origin == origin => vec![(id, outcome)],
-        _ => Vec::new(),
-    };
-    Ok(Some(Event::Applied { index: store.applied().index, outcomes }))
-}
-
-fn proposal_of(entry: &Entry) -> Option<ProposalId> {
-    match entry.payload {
-        Payload::Empty => None,
-        Payload::Command { id, .. } | Payload::Membership { id, .. } => Some(id),
-    }
-}
+use super::{TransferChunk, TransferDone, TransferJob, TransferSession};
 
 /// Tells whether this job changes data that a flush is working on.
 pub fn conflicts_with_flush(job: &TransferJob) -> bool {

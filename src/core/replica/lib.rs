@@ -19,7 +19,7 @@
 //! - `peer_message`, `codec`: the messages between members; their wire format.
 //! - `catch_up`, `transfer_sender`, `transfer_receiver`: send the leader's store to a member that
 //!   is too far behind for the log.
-//! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
+//! - `jobs`: the store operations behind `Effect::Transfer`.
 //! - `commit_marks`: decides when to write the commit index to the WAL.
 //! - `invariants`: what debug builds check after each event.
 //! - `boot`: opens the WAL, and reconciles it with the store.

@@ -36,6 +36,10 @@ const DEFAULT_SEEDS: Range<u64> = 0..400;
 /// `PersistedByIndexAlone`, which needs about 40.
 const SEEDS_PER_BUG: u64 = 100;
 
+/// The deliberate bugs that lose no data, but keep a member from serving again.
+const PREVENT_RECOVERY: [Bug; 4] =
+    [Bug::RecheckNotRepeated, Bug::NoSuccessor, Bug::DiskAlarmStays, Bug::FullMapNeverCopied];
+
 #[test]
 fn guarantees_hold_under_random_faults() {
     let seeds = random::seed_range(DEFAULT_SEEDS);
@@ -73,6 +77,55 @@ fn histories_never_merge_on_bad_cards() {
         assert!(total.wals_salvaged >= seed_count / 200, "{total:?}");
         assert!(total.entries_relayed > 0, "{total:?}");
     }
+}
+
+/// `simulator/policy_checks.rs` lists the guarantees of this test and the next three.
+#[test]
+fn wrong_results_are_replaced_or_stop_the_member() {
+    let seeds = random::seed_range(0..90);
+    let total = run_all(&seeds, Config::with_wrong_results);
+
+    let seed_count = seeds.count() as u64;
+    if seed_count >= 30 {
+        assert!(total.stores_outvoted >= seed_count / 5, "{total:?}");
+        assert!(total.runs_in_conflict >= seed_count / 20, "{total:?}");
+    }
+}
+
+#[test]
+fn quotas_hold_and_their_alarms_end() {
+    let seeds = random::seed_range(0..60);
+    let total = run_all(&seeds, Config::with_quotas);
+
+    let seed_count = seeds.count() as u64;
+    if seed_count >= 20 {
+        assert!(total.alarms_raised >= seed_count / 2, "{total:?}");
+        assert!(total.fresh_copies >= seed_count / 10, "{total:?}");
+    }
+}
+
+#[test]
+fn a_leader_with_a_hung_disk_resigns() {
+    let seeds = random::seed_range(0..30);
+    let total = run_all(&seeds, Config::with_hung_disks);
+
+    assert!(total.hung_leaders >= seeds.count() as u64 / 5, "{total:?}");
+}
+
+#[test]
+fn intact_stores_return_after_read_errors() {
+    let seeds = random::seed_range(0..60);
+    let total = run_all(&seeds, Config::with_failing_reads);
+
+    assert!(total.stores_resumed >= seeds.count() as u64 / 4, "{total:?}");
+}
+
+#[test]
+fn a_sole_member_salvages_a_store_that_has_lost_history() {
+    let seeds = random::seed_range(0..30);
+    let total = run_all(&seeds, Config::with_lost_history);
+
+    assert!(total.stores_salvaged >= seeds.count() as u64 / 4, "{total:?}");
 }
 
 /// `simulator/scenarios/late_board.rs` describes the faults.
@@ -171,9 +224,9 @@ fn guarantees_hold_when_members_relay_entries() {
         assert!(total.entries_relayed > 0, "{total:?}");
     }
     if seed_count >= 100 {
-        // A real server sleeps through the ticks that Raft declares idle. The simulator checks that
-        // such a tick does nothing, which needs many of them to occur.
-        assert!(total.idle_ticks > 10_000, "{total:?}");
+        // The engine sleeps through the ticks that Raft declares idle. It asserts that such a tick
+        // does nothing, which needs many of them to occur.
+        assert!(total.idle_sleeps > 1_000, "{total:?}");
     }
     if seed_count >= 500 {
         assert!(total.entries_relayed > 20_000, "{total:?}");
@@ -227,10 +280,12 @@ fn writes_continue_while_a_quorum_has_disk_space() {
 
 #[test]
 #[ignore = "slow"]
-fn same_seed_gives_same_run() {
+fn same_seed_gives_same_trace() {
     for seed in random::seeds(DEFAULT_SEEDS).take(12) {
-        let run = || simulator::run(seed, Config::random(seed), Bugs::default());
-        assert_eq!(run(), run());
+        for config in [Config::random, Config::with_damage, Config::with_wrong_results] {
+            let run = || simulator::hash_of(|| simulator::run(seed, config(seed), Bugs::default()));
+            assert_eq!(run(), run());
+        }
     }
 }
 
@@ -295,8 +350,8 @@ fn search_for_bug(bug: Bug) -> Result<(), String> {
     for seed in 0..SEEDS_PER_BUG {
         let config = Config::tuned_for_bug(bug, seed);
         let Err(reason) = simulator::run(seed, config.clone(), Bugs::only(bug)) else { continue };
-        // All deliberate bugs break safety. A slow recovery is a coincidence, and proves nothing.
-        if is_recovery_timeout(&reason) {
+        // For a bug that breaks safety, a slow recovery is a coincidence, and proves nothing.
+        if is_recovery_timeout(&reason) && !PREVENT_RECOVERY.contains(&bug) {
             continue;
         }
         let first_line = reason.lines().next().unwrap_or_default();

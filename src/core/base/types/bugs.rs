@@ -64,6 +64,30 @@ pub enum Bug {
     HistoryReportsIgnored,
     /// raft: the only voter sends entries to its learners before it has committed them.
     SoleVoterSendsEarly,
+    /// engine: a member compares its results with the leader only once.
+    ComparesOnlyOnce,
+    /// engine: a member whose results are disputed keeps serving.
+    DisputeNeverStops,
+    /// engine: a member gives up its store although only one member disagrees.
+    OneWitnessOutvotes,
+    /// engine: a restart ends a conflict.
+    ConflictForgotten,
+    /// engine: a store that has failed a recheck is never checked again.
+    RecheckNotRepeated,
+    /// engine: a damaged leader that is the only voter promotes no learner.
+    NoSuccessor,
+    /// engine: writes continue beyond the quota.
+    QuotaIgnored,
+    /// engine: a member does not clear its alarm when its disk has space again.
+    DiskAlarmStays,
+    /// engine: a member whose map is full never asks for a fresh copy.
+    FullMapNeverCopied,
+    /// engine: Raft never learns that the disk is hung.
+    HungDiskIgnored,
+    /// engine: autopilot promotes a learner before it has tested its links.
+    PromotesUntested,
+    /// engine: a revocation is reported before the access rules are saved.
+    RevocationSavedLate,
 }
 
 /// The bugs that are switched on: none, except in tests. An extension has its own enum `B`.

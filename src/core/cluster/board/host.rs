@@ -12,6 +12,7 @@ use solder_engine::storage::saved_access::AccessRules;
 use solder_engine::storage::{Host, SmallFile};
 use solder_mvcc::store::StoreOutline;
 use solder_replica::snapshot::entries_after;
+use solder_wal::WalDirectory;
 
 use super::record::{ACCESS, REPAIRS, RememberedFile};
 use super::store_crashes;
@@ -56,7 +57,7 @@ impl Host for BoardHost {
     }
 
     fn entries_after(&self, database: &StoreOutline) -> Option<Vec<Entry>> {
-        entries_after(&self.data_dir.join("wal"), database)
+        entries_after(&mut WalDirectory::open_read_only(&self.data_dir.join("wal")).ok()?, database)
     }
 }
 

@@ -156,7 +156,7 @@ fn explain(
 ) -> OpenError {
     match error {
         LoadError::Wal(BootError::Wal(WalError::Damaged(damage))) => {
-            let access = SavedAccess::load(host.clone(), identity.ids());
+            let access = SavedAccess::load(host.clone(), &options.for_engine(identity));
             let has_others =
                 access.rules().is_none_or(|saved| saved.membership.members().count() > 1);
             OpenError::LostWal { damage, fix: lost_wal_advice(options, has_others) }

@@ -38,7 +38,8 @@ pub fn open_without_storage(
     let identity = find_identity(&options.data_dir)?;
     let dir = DataDir::lock_existing(&options.data_dir)?;
     let host = BoardHost::new(dir.path());
-    let access = SavedAccess::load(host.clone(), identity.ids());
+    let engine_options = options.for_engine(&identity);
+    let access = SavedAccess::load(host.clone(), &engine_options);
     let (outline, tokens) = find_access(dir.path(), &identity, &access);
 
     let mut member_table = load_member_table(&options, &outline.members)?;
@@ -48,7 +49,7 @@ pub fn open_without_storage(
     let backend = Arc::new(Lmdb::closed(&dir.db()));
     let store = Store::damaged(backend.clone(), options.storage.store, outline);
     let loader = Loader {
-        options: &options.for_engine(&identity),
+        options: &engine_options,
         host: host.clone(),
         repairs: Arc::new(RepairLog::load(host.clone(), identity.incarnation)),
         rng: fastrand::Rng::new(),

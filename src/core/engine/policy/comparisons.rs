@@ -13,7 +13,7 @@ use std::mem;
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_base::types::{Index, Revision};
+use solder_base::types::{Bug, Index, Revision};
 use solder_mvcc::store::RevisionHash;
 use solder_replica::DigestScope;
 
@@ -74,7 +74,8 @@ impl Comparisons {
     }
 
     fn ask_leader(&mut self, view: &View, conflicts: &Conflicts) -> Vec<Call> {
-        let version = conflicts.checksums_version();
+        let version =
+            if view.has_bug(Bug::ComparesOnlyOnce) { 0 } else { conflicts.checksums_version() };
         let is_due = self.compared != Some(version) && self.with_leader.is_due(view);
         let Some(leader) = view.leader().filter(|id| is_due && *id != view.id()) else {
             return Vec::new();

@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Instant;
 
 use solder_base::input::format_elapsed;
+use solder_base::types::Bug;
 
 use crate::view::View;
 
@@ -25,7 +26,7 @@ impl HungDisk {
     pub(crate) fn on_tick(&mut self, view: &View, started_at: Option<Instant>) -> Option<bool> {
         // If the whole process was suspended, the write gets another tick to finish.
         let was_overdue = mem::replace(&mut self.was_overdue, started_at.is_some());
-        let since = started_at.filter(|_| was_overdue);
+        let since = started_at.filter(|_| was_overdue && !view.has_bug(Bug::HungDiskIgnored));
 
         match (mem::replace(&mut self.since, since), since) {
             (None, Some(since)) => log::error!(

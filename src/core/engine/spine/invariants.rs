@@ -1,6 +1,9 @@
 //! What must be true at the end of every turn. Test builds assert it, in servers and in the
 //! simulator. The replica asserts its own invariants after each event.
 
+use solder_base::types::{HAS_TEST_HOOKS, NodeId};
+use solder_replica::{Effect, Event, Replica};
+
 use super::{Engine, LogProgress};
 
 impl Engine {
@@ -47,5 +50,29 @@ impl Engine {
     fn check_halted_invariants(&self) {
         assert!(self.view.is_repairing(), "a halted member serves requests");
         assert!(self.requests.is_idle(), "a request would wait forever");
+    }
+}
+
+/// `Replica::idle_ticks` is a promise that the next ticks do nothing, unless another event arrives.
+/// The engine relies on that to sleep through them.
+pub(super) struct IdlePromise {
+    idle_ticks: u32,
+    leader: Option<NodeId>,
+}
+
+impl IdlePromise {
+    /// Returns `None` unless the event is a tick that the replica has promised to be idle.
+    pub(super) fn before(event: &Event, replica: &Replica) -> Option<IdlePromise> {
+        if !HAS_TEST_HOOKS || !matches!(event, Event::Tick) {
+            return None;
+        }
+        let idle_ticks = replica.idle_ticks();
+        (idle_ticks > 0).then(|| IdlePromise { idle_ticks, leader: replica.node().leader() })
+    }
+
+    pub(super) fn assert_is_kept(self, replica: &Replica, effects: &[Effect]) {
+        assert!(effects.is_empty(), "an idle tick has the effects {effects:?}");
+        assert_eq!(replica.node().leader(), self.leader, "an idle tick has changed the leader");
+        assert!(replica.idle_ticks() >= self.idle_ticks - 1, "a tick has used up several");
     }
 }

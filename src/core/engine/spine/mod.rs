@@ -31,6 +31,7 @@ use solder_peer::PeerEvent;
 use solder_raft::{Notice, Role};
 use solder_replica::{Append, Effect, Event, PeerMessage, Replica};
 
+use self::invariants::IdlePromise;
 use self::peers::PeerState;
 use self::requests::{RequestWaiter, Requests};
 pub(crate) use self::storage::{LogProgress, StorageState};
@@ -298,7 +299,11 @@ impl Engine {
 
         let stage = Stage::ended_by(&event);
         let replaces_state = matches!(event, Event::Transfer(_) | Event::StoreResumed { .. });
+        let promise = IdlePromise::before(&event, &self.view.replica);
         let effects = self.view.replica.handle(event);
+        if let Some(promise) = promise {
+            promise.assert_is_kept(&self.view.replica, &effects);
+        }
         if replaces_state {
             self.update_membership();
         }

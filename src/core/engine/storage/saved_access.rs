@@ -16,12 +16,14 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
-use solder_base::types::{AuthState, Bytes, ClusterId, EntryId, Membership, NodeId, USERS_ROW};
+use solder_base::types::{
+    AuthState, Bug, Bugs, Bytes, ClusterId, EntryId, Membership, NodeId, USERS_ROW,
+};
 use solder_mvcc::store::{Store, StoreOutline};
 
 use super::token_feed::TokenRow;
 use super::{Host, SmallFile};
-use crate::options::MemberIds;
+use crate::options::{MemberIds, Options};
 
 /// Each member beyond this number delays a save by a second. The joins of a hundred boards then
 /// cost each board a few writes instead of hundreds.
@@ -102,17 +104,18 @@ impl AccessRules {
 pub struct SavedAccess {
     host: Arc<dyn Host>,
     incarnation: u64,
+    bugs: Bugs,
     rules: Option<AccessRules>,
     /// When a flush task should save the file.
     pub(super) save_at: Option<Instant>,
 }
 
 impl SavedAccess {
-    pub fn load(host: Arc<dyn Host>, ids: MemberIds) -> SavedAccess {
-        let MemberIds { cluster, incarnation, .. } = ids;
+    pub fn load(host: Arc<dyn Host>, options: &Options) -> SavedAccess {
+        let MemberIds { cluster, incarnation, .. } = options.ids;
         let rules = AccessRules::read(host.access_file())
             .filter(|rules| rules.cluster == cluster && rules.incarnation == incarnation);
-        SavedAccess { host, incarnation, rules, save_at: None }
+        SavedAccess { host, incarnation, bugs: options.bugs, rules, save_at: None }
     }
 
     pub fn rules(&self) -> Option<&AccessRules> {
@@ -153,7 +156,7 @@ impl SavedAccess {
         let size_delay = (DELAY_PER_BLOCK * (body.len() / BLOCK_BYTES) as u32).min(SIZE_DELAY_MAX);
         self.host.access_file().set(&body);
 
-        if is_urgent {
+        if is_urgent && !self.bugs.has(Bug::RevocationSavedLate) {
             self.save_now();
         } else if has_same_voters {
             self.save_at.get_or_insert(self.host.now() + members_delay.max(size_delay));

@@ -17,7 +17,7 @@ use solder_base::types::{Bytes, Command, Entry, Index, Payload, TxnOp, TxnReques
 use solder_mvcc::store::{
     Lmdb, LmdbOptions, Loss, Remains, Salvaged, Store, StoreError, StoreOutline,
 };
-use solder_wal::{self as wal, DiscardedEntries, Recovered, StoreCheckpoint, WalDirectory};
+use solder_wal::{self as wal, DiscardedEntries, Disk, Recovered, StoreCheckpoint, WalDirectory};
 
 use super::{SnapshotError, SnapshotScope, offline};
 
@@ -37,7 +37,9 @@ impl Salvage {
             act_as_owner(dir).map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
         let remains = open_remains(dir)?;
         let (outline, _) = remains.outline();
-        let log = read_wal(&dir.join("wal"), &outline);
+        let log = WalDirectory::open_read_only(&dir.join("wal"))
+            .ok()
+            .and_then(|mut wal| read_wal(&mut wal, &outline));
         let lost_writes = lost_writes(&dir.join("wal"), &outline);
 
         // Elsewhere, only root may be able to create the store.
@@ -160,16 +162,14 @@ fn open_remains(dir: &Path) -> Result<Remains, SnapshotError> {
 
 /// Reads the entries after the database's last entry, up to any damage, from a WAL that may be
 /// open. `None`: the WAL lacks the database's last entry.
-pub fn entries_after(wal_dir: &Path, database: &StoreOutline) -> Option<Vec<Entry>> {
-    let log = read_wal(wal_dir, database)?;
+pub fn entries_after(wal: &mut impl Disk, database: &StoreOutline) -> Option<Vec<Entry>> {
+    let log = read_wal(wal, database)?;
     (log.start == database.applied).then_some(log.entries)
 }
 
 /// Returns the log from the database's last entry up to any damage. `None`: all of that is lost.
-fn read_wal(dir: &Path, store: &StoreOutline) -> Option<Recovered> {
-    let mut disk = WalDirectory::open_read_only(dir).ok()?;
-    let (header, mut recovered) =
-        wal::peek_despite_loss(&mut disk, checkpoint_of(store)).ok()??;
+fn read_wal(disk: &mut impl Disk, store: &StoreOutline) -> Option<Recovered> {
+    let (header, mut recovered) = wal::peek_despite_loss(disk, checkpoint_of(store)).ok()??;
     if header.cluster != store.cluster || recovered.start.index > store.applied.index {
         return None;
     }

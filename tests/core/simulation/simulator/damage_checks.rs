@@ -5,48 +5,67 @@
 //!   damaged, after each entry, after each snapshot, and at the end.
 //! - Every member is repaired, unless `is_beyond_repair` is true.
 //!
-//! A store is *suspect* from the injection of damage until it is replaced or passes a scan.
+//! A store is *suspect* from the injection of damage until it is replaced or passes a check. It has
+//! *diverged* if its results differ from the reference (see `policy_checks`).
 //! `docs/internals/testing.md` lists what the simulator excludes for such a store.
 
+use std::mem;
 use std::sync::Arc;
 
-use solder_base::types::{Entry, Index, Membership, NodeId};
-use solder_mvcc::store::{self, Store};
+use solder_base::types::{Entry, Index, Membership, NodeId, Revision};
+use solder_mvcc::store::{self, RecheckError, Rechecked, Store};
 use test_support::checkers::event_log::INITIAL_REVISION;
 use test_support::store::{SimBackend, StoreExt as _};
 
 use super::SimResult;
+use super::config::Config;
 use super::node::{CLUSTER_ID, read_events_from};
+use super::rng::RngExt;
 use super::simulation::Simulation;
 
 /// Applies each committed entry before any node does, so that no suspect store defines the truth.
 pub struct ReferenceStore {
-    store: Store,
-    /// The state hash at each index.
-    hashes: Vec<u32>,
+    pub store: Store,
+    /// The state hash and the revision at each index.
+    results: Vec<(u32, Revision)>,
 }
 
 impl ReferenceStore {
-    pub fn new(membership: Membership) -> ReferenceStore {
+    pub fn new(config: &Config) -> ReferenceStore {
         let options = store::Options { pending_bytes_max: 1 << 30, ..store::Options::default() };
         let mut store = Store::open(Arc::new(SimBackend::new()), options).unwrap();
-        store.init(CLUSTER_ID, membership).unwrap();
-        ReferenceStore { hashes: vec![store.state_hash()], store }
+        let membership = config.initial_membership();
+        let rows = config.initial_rows(&membership);
+        store.init_with(CLUSTER_ID, membership, &rows).unwrap();
+        ReferenceStore { results: vec![(store.state_hash(), store.revision())], store }
     }
 
     pub fn disagrees_with(&self, store: &Store) -> bool {
-        self.hashes[store.applied().index.0 as usize] != store.state_hash()
+        self.results[store.applied().index.0 as usize].0 != store.state_hash()
     }
 
-    /// Returns the store if `applied` is its last entry.
-    pub fn store_at(&self, applied: Index) -> Option<&Store> {
-        (self.store.applied().index == applied).then_some(&self.store)
+    pub fn revision_at(&self, index: Index) -> Revision {
+        self.results[index.0 as usize].1
     }
 }
 
 impl Simulation {
+    /// Called when a node passes entries to its store. All nodes must commit the same entries.
+    pub fn record_committed(&mut self, id: NodeId, entries: &[Entry]) -> SimResult {
+        if self.config.may_fork() {
+            return Ok(());
+        }
+
+        let term = self.process(id).raft().term();
+        for entry in entries {
+            self.checkers.raft_safety.on_commit(id, term, entry)?;
+            self.apply_to_reference(entry)?;
+        }
+        Ok(())
+    }
+
     pub fn apply_to_reference(&mut self, entry: &Entry) -> SimResult {
-        let Some(ReferenceStore { store, hashes }) = &mut self.checkers.reference else {
+        let Some(ReferenceStore { store, results }) = &mut self.checkers.reference else {
             return Ok(());
         };
         if entry.index() <= store.applied().index {
@@ -54,23 +73,85 @@ impl Simulation {
         }
 
         let next_revision = store.revision().next();
-        store.apply_fully(entry).unwrap();
-        hashes.push(store.state_hash());
+        let outcome = store.apply_fully(entry).unwrap();
+        results.push((store.state_hash(), store.revision()));
 
         self.checkers.raft_safety.on_apply(NodeId(0), entry.index(), store.state_hash())?;
         if store.revision() >= next_revision {
             self.checkers.event_log.merge(&read_events_from(store, next_revision).unwrap())?;
         }
+        self.check_committed_entry(entry, &outcome)
+    }
+
+    /// Returns whether a node's store has results that the reference store does not have.
+    pub fn is_diverged(&self, id: NodeId) -> bool {
+        let process = self.nodes[&id].process.as_ref().filter(|it| it.has_readable_store());
+        let reference = self.checkers.reference.as_ref();
+        reference.zip(process).is_some_and(|(reference, it)| reference.disagrees_with(it.store()))
+    }
+
+    /// Returns whether clients may get wrong results from a node, which Solder cannot know yet.
+    pub fn is_tainted(&self, id: NodeId) -> bool {
+        self.nodes[&id].storage.damage.is_store_suspect || self.is_diverged(id)
+    }
+
+    /// A store may only stop if the simulator has given it a reason.
+    pub fn check_damage_has_cause(&mut self, id: NodeId) -> SimResult {
+        let damage = self.process(id).repairs.get().store;
+        let is_outvoted = self.checkers.policies.outvoted.contains(&id);
+        if !self.nodes[&id].storage.damage.may_fail_checks() && !is_outvoted {
+            return Err(format!("{id} reports damage that was not injected: {damage:?}"));
+        }
+        self.maybe_aim_fault_at_repair(id);
         Ok(())
     }
 
+    pub fn on_rechecked(&mut self, id: NodeId, result: &Result<Rechecked, RecheckError>) {
+        if result.is_ok() {
+            self.node_mut(id).storage.damage.clear_suspicion();
+        }
+        if let Ok(Rechecked::Salvaged) = result {
+            self.stats.stores_salvaged += 1;
+            self.expect_lost_history();
+        }
+    }
+
+    /// Called after a flush, to keep rows that can come back later as stale pages.
+    pub fn maybe_remember_rows(&mut self, id: NodeId) {
+        if self.config.fault_intervals.store_damage.is_none() {
+            return;
+        }
+
+        let storage = &mut self.nodes.get_mut(&id).unwrap().storage;
+        let is_due = storage.damage.earlier_rows.is_none() || self.rng.one_in(20);
+        if is_due && !storage.damage.is_store_suspect {
+            storage.damage.earlier_rows = Some(storage.database.rows().copy());
+        }
+    }
+
+    /// Called when a snapshot is installed.
+    pub fn check_received_store(&mut self, id: NodeId) -> SimResult {
+        self.stats.snapshots_finished += 1;
+        let damage = &mut self.node_mut(id).storage.damage;
+        damage.is_store_lost = false;
+
+        if mem::take(&mut damage.is_being_replaced) {
+            let membership = self.process(id).store().membership();
+            let intact = membership.voters.iter().filter(|&&id| self.is_intact(id)).count();
+            self.stats.repairs_without_intact_quorum +=
+                u64::from(intact < membership.quorum_size());
+            self.stats.stores_repaired += 1;
+        }
+        self.check_received_history(id)
+    }
+
     /// Compares a snapshot with the event log, before a compaction can remove a wrong record.
-    pub fn check_received_history(&mut self, id: NodeId) -> SimResult {
-        if !self.config.injects_damage() || self.nodes[&id].storage.damage.is_store_suspect {
+    fn check_received_history(&mut self, id: NodeId) -> SimResult {
+        if self.config.may_fork() || self.is_tainted(id) {
             return Ok(());
         }
 
-        let store = &self.process(id).store;
+        let store = self.process(id).store();
         let first = store.compacted().max(INITIAL_REVISION).next();
         let events = read_events_from(store, first).map_err(|error| format!("{id}: {error}"))?;
         if events != self.checkers.event_log.between(first, store.revision()) {
@@ -82,11 +163,33 @@ impl Simulation {
     /// Returns whether the cluster may stay stuck, under its committed or a pending membership.
     pub fn is_beyond_repair(&self) -> bool {
         let Some(reference) = &self.checkers.reference else { return false };
+        if !self.config.injects_damage()
+            || self.node_ids().into_iter().any(|id| self.awaits_recheck(id))
+        {
+            return false;
+        }
+
         let rafts = self.processes().map(|process| process.raft());
         let mut up_to_date = rafts.filter(|raft| raft.last().index >= self.checkers.highest_commit);
 
         self.has_too_much_damage(reference.store.membership())
             || up_to_date.any(|raft| self.has_too_much_damage(raft.membership()))
+    }
+
+    /// Returns whether a stopped store needs no other member, because nothing is wrong with it or a
+    /// salvage loses nothing.
+    fn awaits_recheck(&self, id: NodeId) -> bool {
+        let damage = &self.nodes[&id].storage.damage;
+        let is_usable =
+            !damage.is_store_suspect || self.config.fault_intervals.history_damage.is_some();
+        let has_lost_data =
+            damage.was_wal_damaged || damage.is_store_lost || damage.is_being_replaced;
+        self.is_running(id)
+            && self.process(id).store().is_damaged()
+            && !self.process(id).is_receiving_snapshot()
+            && !self.checkers.policies.outvoted.contains(&id)
+            && is_usable
+            && !has_lost_data
     }
 
     /// The intact voters must be no quorum. Even then, one of two voters must be repaired if all
@@ -109,7 +212,10 @@ impl Simulation {
         let can_take_over = |&id: &NodeId| {
             self.is_intact(id) && self.process(id).raft().commit() >= self.checkers.highest_commit
         };
-        let successors = if voters.len() == 1 { &membership.learners } else { voters };
+        // Only autopilot promotes a learner.
+        let has_autopilot = self.config.autopilot.is_some();
+        let successors =
+            if voters.len() == 1 && has_autopilot { &membership.learners } else { voters };
         voters.iter().any(has_lost_wal) || !successors.iter().any(can_take_over)
     }
 
@@ -127,6 +233,9 @@ impl Simulation {
         for id in membership.members() {
             if !self.is_intact(id) || self.nodes[&id].storage.damage.is_store_suspect {
                 return Err(format!("{id} has not been repaired"));
+            }
+            if self.process(id).repairs.get().wal.is_some() {
+                return Err(format!("the WAL of {id} has not been repaired"));
             }
         }
         Ok(())

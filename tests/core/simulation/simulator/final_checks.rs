@@ -12,14 +12,16 @@ use super::SimResult;
 use super::node::StoreContents;
 use super::simulation::Simulation;
 
-/// The longest request timeout (100 ticks), plus rounding for when the timeouts change.
-const REQUEST_TICKS_MAX: u64 = 110;
+/// A write may wait for the store, and then for Raft. Each timeout is at most 140 ticks.
+const REQUEST_TICKS_MAX: u64 = 290;
 
 impl Simulation {
     pub fn check_final_state(&self, members: &[MemberStatus]) -> SimResult {
         self.check_stores_are_equal(members)?;
         self.check_acknowledged_entries_are_applied(members)?;
-        self.check_last_revision_is_reached(members)?;
+        if !self.has_wrong_data_won() {
+            self.check_last_revision_is_reached(members)?;
+        }
         self.check_history()
     }
 
@@ -37,17 +39,21 @@ impl Simulation {
         // The store applies a large command in several parts, and may be between two of them.
         // A partly applied command may already have changed which keys are attached to a lease.
         let compare_lease_keys =
-            self.processes().all(|process| process.store.partly_applied().is_none());
+            self.processes().all(|process| process.store().partly_applied().is_none());
         let read = |id: NodeId| {
-            StoreContents::read(&self.process(id).store, compare_lease_keys)
+            StoreContents::read(self.process(id).store(), compare_lease_keys)
                 .map_err(|error| format!("{id} cannot read its store: {error}"))
         };
 
         let expected = read(first.node)?;
-        if let Some(reference) = &self.checkers.reference
-            && let Some(store) = reference.store_at(first.applied)
-            && StoreContents::read(store, compare_lease_keys).unwrap() != expected
-        {
+        let reference = &self.checkers.reference.as_ref().expect("the run has one history").store;
+        let right = StoreContents::read(reference, compare_lease_keys).unwrap();
+        let is_right = if self.stats.stores_salvaged > 0 {
+            right.has_same_data(&expected)
+        } else {
+            right == expected
+        };
+        if !is_right && !self.has_wrong_data_won() {
             return Err(format!("the store of {} differs from the reference store", first.node));
         }
         for other in others {
@@ -75,7 +81,7 @@ impl Simulation {
     fn check_last_revision_is_reached(&self, members: &[MemberStatus]) -> SimResult {
         let expected = self.checkers.event_log.last_revision();
         for member in members {
-            let revision = self.process(member.node).store.revision();
+            let revision = self.process(member.node).store().revision();
             if revision != expected {
                 return Err(format!("{} is at revision {revision}, not {expected}", member.node));
             }
@@ -93,10 +99,12 @@ impl Simulation {
 
     /// A running node must respond to every request by its timeout, if only with "result unknown".
     fn check_no_request_is_stuck(&self) -> SimResult {
-        for request in self.workload.pending.values() {
-            let ticks = self.nodes[&request.node].ticks - request.received_at_tick;
-            if ticks > REQUEST_TICKS_MAX {
-                return Err(format!("{} has not responded in {ticks} ticks", request.node));
+        for node in self.nodes.values() {
+            for waiter in node.process.iter().flat_map(|process| &process.waiters) {
+                let ticks = node.ticks - waiter.since_tick;
+                if ticks > REQUEST_TICKS_MAX {
+                    return Err(format!("{} has not responded in {ticks} ticks", node.id));
+                }
             }
         }
         Ok(())

@@ -14,13 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use solder_base::types::{Entry, EntryId, Index, NodeId, Payload, ProposalId};
-use solder_replica::{Effect, RequestResult, TransferDone, TransferJob, TransferSession};
+use solder_engine::Outputs;
+use solder_engine::storage::store_worker::StoreJob;
+use solder_engine::storage::wal_worker::WalJob;
+use solder_replica::{TransferDone, TransferJob, TransferSession};
 use test_support::checkers::raft_safety::RaftState;
 
 use super::SimResult;
 use super::node::StoreContents;
 use super::simulation::Simulation;
-use super::workload::readable_store;
 
 /// Identifies an entry together with all entries before it.
 type HistoryHash = u64;
@@ -98,24 +100,23 @@ impl Simulation {
         }
     }
 
-    /// Checks the effects of one event. `before` is the node's state before that event.
-    pub fn check_step_with_forks(&mut self, before: &RaftState, effects: &[Effect]) -> SimResult {
+    /// Checks the outputs of one turn. `before` is the node's state before that turn.
+    pub fn check_turn_with_forks(&mut self, before: &RaftState, outputs: &Outputs) -> SimResult {
         let id = before.node;
         let process = self.process(id);
-        let is_read = |effect: &Effect| {
-            matches!(effect, Effect::Respond { answer: RequestResult::ReadAt(_), .. })
-        };
-        if process.has_met_fork
-            && (process.raft().leader().is_some() || effects.iter().any(is_read))
-        {
+        if process.has_met_fork && process.raft().leader().is_some() {
             return Err(format!("{id} keeps serving after it has met a conflicting history"));
         }
         self.checkers.forks.had_several_voters |= process.raft().membership().voters.len() > 1;
 
-        for effect in effects {
-            match effect {
-                Effect::Append(append) => self.check_written(before, &append.entries)?,
-                Effect::Apply(entries) => {
+        for job in &outputs.to_wal {
+            if let WalJob::Append(append) = job {
+                self.check_written(before, &append.entries)?;
+            }
+        }
+        for job in &outputs.to_store {
+            match job {
+                StoreJob::Apply { entries, .. } => {
                     // A relayed entry is applied before it is written.
                     self.check_written(before, entries)?;
                     let log = &self.nodes[&id].storage.log_model;
@@ -124,7 +125,7 @@ impl Simulation {
                         .committed
                         .extend(entries.iter().map(|entry| log.at(entry.index())));
                 }
-                Effect::Transfer(
+                StoreJob::Transfer(
                     TransferJob::Begin { session, .. } | TransferJob::Store { session, .. },
                 ) => {
                     let log = self.log_model(id);
@@ -179,7 +180,7 @@ impl Simulation {
     pub fn model_snapshot_step(&mut self, id: NodeId, done: &TransferDone) {
         match *done {
             TransferDone::Opened { session, .. } | TransferDone::Read { session, .. } => {
-                let applied = self.log_model(id).up_to(self.process(id).store.applied().index);
+                let applied = self.log_model(id).up_to(self.process(id).store().applied().index);
                 self.checkers.forks.snapshots.insert(session, applied);
             }
             TransferDone::Finished { session, at, .. } => {
@@ -196,8 +197,13 @@ impl Simulation {
     /// Called at the end of a run.
     pub fn check_equal_histories_have_equal_data(&self) -> SimResult {
         let mut by_history = BTreeMap::new();
-        for (&id, node) in &self.nodes {
-            let Some(store) = readable_store(node) else { continue };
+        for process in self.processes() {
+            let (id, store) = (process.raft().id(), process.store());
+            // A store that was damaged may have applied an entry wrongly, and passed that on.
+            let may_be_wrong = self.nodes[&id].storage.damage.injections > 0;
+            if may_be_wrong || !process.has_readable_store() || process.raft().is_catching_up() {
+                continue;
+            }
             let include_lease_keys = false;
             let contents = StoreContents::read(store, include_lease_keys)
                 .map_err(|error| format!("{id} cannot read its store: {error}"))?;

@@ -1,14 +1,14 @@
 //! A deterministic simulator that runs a whole cluster in one thread, in virtual time.
 //!
-//! Each node runs Solder's real replica (its Raft core), WAL and store. Everything around that code
-//! is simulated: the network, disks, clocks, threads and clients. All of it is driven by one event
+//! Each node runs Solder's real engine and storage jobs, with Raft, the WAL and the store. Everything
+//! around that code is simulated: the network, disks, clocks, threads and clients. All of it is driven by one event
 //! queue and one seeded random number generator, so a seed always reproduces the same run.
 //!
 //! ```text
 //!   seed --> Config --> Simulation: takes the next event from the queue, and advances the clock
 //!                           |
 //!                           v
-//!   clients, faults --> SimNode: Replica + WAL + Store --> checkers, after every event
+//!   clients, faults --> SimNode: Engine + WAL + Store  --> checkers, after every event
 //!                           |
 //!                           v
 //!                       new events: messages, syncs and flushes, each with a random delay
@@ -26,11 +26,12 @@
 //! | [`config`] | Derives the cluster size, fault rates and limits from the seed |
 //! | [`simulation`], [`queue`] | The state of a run, and the event loop. Start reading here |
 //! | [`node`], [`network`], [`database`] | The simulated machines, and the links between them |
-//! | [`workload`] | Clients and watchers |
+//! | [`workload`] | Clients, watchers, access tokens and an operator |
 //! | [`faults`] | Random faults |
 //! | [`scenarios`] | Scripted sequences of faults that are too rare to occur at random |
-//! | [`autopilot`] | Runs and checks the automatic choice of voters |
+//! | [`autopilot`] | Checks the automatic choice of voters |
 //! | [`damage_checks`] | The guarantees for damaged stores and WALs |
+//! | [`policy_checks`] | The guarantees for conflicts, quotas, alarms, leases and hung disks |
 //! | [`fork_checks`] | The guarantees that remain if a quorum loses synced writes |
 //! | [`recovery`], [`final_checks`] | The recovery phase, and the checks after it |
 //!
@@ -49,6 +50,7 @@ mod final_checks;
 mod fork_checks;
 mod network;
 mod node;
+mod policy_checks;
 mod queue;
 mod recovery;
 mod rng;
@@ -67,6 +69,7 @@ use solder_base::types::Bugs;
 pub use self::config::Config;
 use self::simulation::Simulation;
 pub use self::stats::Stats;
+pub use self::trace::hash_of;
 
 /// A virtual time or duration, in microseconds.
 pub type Micros = u64;
@@ -88,6 +91,7 @@ pub fn run(seed: u64, config: Config, bugs: Bugs) -> SimResult<Stats> {
     static PANIC_HOOK: Once = Once::new();
     PANIC_HOOK.call_once(install_panic_hook);
 
+    trace::begin_run();
     IS_SIMULATING.set(true);
     let simulate = || Simulation::new(seed, config, bugs)?.run();
     let result = panic::catch_unwind(AssertUnwindSafe(simulate));

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use solder_base::types::{Membership, NodeId};
-use solder_replica::{Event, PeerMessage};
+use solder_peer::PeerEvent;
+use solder_replica::PeerMessage;
 
 use super::config::NetworkConfig;
 use super::queue::SimEvent;
@@ -26,6 +27,8 @@ pub struct Network {
     /// autopilot (the automatic choice of voters), whose changes must keep a quorum of recently
     /// connected voters.
     pub last_connected_at: BTreeMap<(NodeId, NodeId), Micros>,
+    /// Likewise, when two nodes were last unable to exchange messages.
+    pub last_apart_at: BTreeMap<(NodeId, NodeId), Micros>,
 }
 
 impl Network {
@@ -105,15 +108,13 @@ impl Simulation {
     }
 
     pub fn receive_message(&mut self, message: PeerMessage) -> SimResult {
-        // On a real connection, the handshake precedes all messages. The simulator has no
-        // connections, so it checks before each message whether a handshake is still outstanding.
         let (from, to) = message.endpoints();
-        self.exchange_handshakes(from, to)?;
-        self.deliver_history(from, to)?;
+        self.maybe_evict(from, to)?;
+        self.open_connection(from, to)?;
         if self.config.may_fork() {
             self.record_meeting(to, from);
         }
-        self.step_replica(to, Event::Received(message))
+        self.send_peer_event(to, PeerEvent::Received(message))
     }
 
     /// Cuts all links between a group of nodes and the rest of the cluster.

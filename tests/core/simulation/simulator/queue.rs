@@ -10,7 +10,7 @@ use solder_replica::PeerMessage;
 
 use super::Micros;
 use super::faults::Fault;
-use super::node::{Handshake, Task};
+use super::node::{CallMessage, Handshake, Task};
 use super::workload::{ClientResponse, Request};
 
 /// Large payloads are boxed, because the queue moves its elements often.
@@ -24,8 +24,6 @@ pub enum SimEvent {
         incarnation: u64,
         task: Task,
     },
-    /// A node applies the cluster's current timeouts.
-    UpdateTimeouts(NodeId),
 
     /// A message from another node arrives.
     Message(Box<PeerMessage>),
@@ -41,6 +39,8 @@ pub enum SimEvent {
     },
     /// The first message on a new connection arrives.
     Handshake(Handshake),
+    /// A call of an engine takes its next step.
+    Call(Box<CallMessage>),
 
     /// A client sends its next request, unless it has sent another since the call `after_call`.
     WakeClient {
@@ -53,6 +53,10 @@ pub enum SimEvent {
     Response(Box<ClientResponse>),
     /// The simulated watch client with this index reads the next changes.
     PollWatcher(usize),
+    /// The simulated operator looks after the cluster.
+    WakeOperator,
+    /// An access token is created, revoked or used.
+    UseToken,
 
     Fault(Fault),
     /// A fault that is aimed at one node, such as a new leader.
@@ -69,10 +73,10 @@ impl SimEvent {
     pub fn handled_by(&self) -> Option<NodeId> {
         match self {
             SimEvent::RunTask { node, .. }
-            | SimEvent::UpdateTimeouts(node)
             | SimEvent::PeerConnected { node, .. }
             | SimEvent::PeerLost { node, .. } => Some(*node),
             SimEvent::Handshake(handshake) => Some(handshake.to),
+            SimEvent::Call(message) => Some(message.recipient()),
             SimEvent::Message(message) => {
                 let (_from, to) = message.endpoints();
                 Some(to)

@@ -4,6 +4,7 @@
 //! The cluster has recovered when:
 //!
 //! - it has a leader, and every member has acknowledged a new write (a probe) and has caught up,
+//! - every request has its result, and no member has a wrong result,
 //! - all watch clients have received every change, and
 //! - autopilot, the part of Solder that chooses the voters, has chosen valid voters.
 
@@ -11,6 +12,7 @@ use test_support::checkers::liveness::{MemberStatus, RecoveryDeadline};
 
 use super::config::{DiskConfig, NetworkConfig};
 use super::simulation::{Phase, Simulation};
+use super::workload::conditions;
 use super::{MILLI, Micros, SECOND, SimResult, trace};
 
 /// Elections, retried requests and snapshots in small chunks need at most a quarter of this time.
@@ -63,10 +65,6 @@ impl Simulation {
         for node in self.nodes.values_mut() {
             node.clear_faults(self.now);
         }
-        // Finish any change of the timeouts, so that all nodes use the same values.
-        for id in self.node_ids() {
-            self.update_timeouts(id);
-        }
         self.start_all_nodes()
     }
 
@@ -77,6 +75,10 @@ impl Simulation {
             self.run_until(self.now + POLL_INTERVAL)?;
 
             if self.now > started + STUCK_TIMEOUT {
+                if self.is_stopped_by_conflict() {
+                    self.stats.runs_in_conflict += 1;
+                    return self.check_history();
+                }
                 if self.is_beyond_repair() {
                     self.stats.stuck_runs += 1;
                     return self.check_history();
@@ -88,19 +90,34 @@ impl Simulation {
             let members_have_recovered = deadline
                 .poll(self.now, &members)
                 .map_err(|violation| format!("{violation}\n{}", self.dump_replicas()))?;
-            if members_have_recovered && self.watchers_have_caught_up()? {
-                match self.check_members_are_repaired().and_then(|()| self.check_roles()) {
+            if members_have_recovered {
+                match self.check_settled(&members) {
                     Ok(()) => return self.check_final_state(&members),
                     Err(reason) if self.now > started + RECOVERY_TIMEOUT => return Err(reason),
-                    // A repair or autopilot may need more time.
+                    // A repair, a watcher or autopilot may need more time.
                     Err(_) => {}
                 }
             }
 
             for member in members.iter().filter(|member| !member.probe_acked) {
-                self.send_probe(member.node);
+                self.send_probe(member.node)?;
             }
         }
+    }
+
+    /// Fails while something is still in progress.
+    fn check_settled(&self, members: &[MemberStatus]) -> SimResult {
+        let committed = self.checkers.raft_safety.commit_index();
+        for &MemberStatus { node, applied, .. } in members {
+            if applied < committed || !self.process(node).waiters.is_empty() {
+                return Err(format!("{node} is still busy"));
+            }
+        }
+
+        self.check_members_are_repaired()?;
+        self.check_results_agree()?;
+        self.check_roles()?;
+        self.check_watchers_have_caught_up()
     }
 
     /// Returns the status of the running nodes, except those that the leader has removed.
@@ -110,13 +127,13 @@ impl Simulation {
 
         let mut statuses = Vec::new();
         for node in self.nodes.values() {
-            let Some(process) = &node.process else { continue };
+            let Some(process) = node.process.as_ref().filter(|it| !it.is_halted) else { continue };
             if membership.is_none_or(|membership| membership.contains(node.id)) {
                 statuses.push(MemberStatus {
                     node: node.id,
                     term: process.raft().term(),
                     is_leader: leader == Some(node.id),
-                    applied: process.store.applied().index,
+                    applied: process.store().applied().index,
                     probe_acked: node.probe.is_acked,
                 });
             }
@@ -124,14 +141,13 @@ impl Simulation {
         statuses
     }
 
-    /// Formats the internal state of all replicas, for a failure message.
+    /// Formats the state and the problems of all members, for a failure message.
     fn dump_replicas(&self) -> String {
         let mut dump = String::new();
         for process in self.processes() {
             let raft = process.raft();
             dump += &format!("{}: {}, {:?}\n", raft.id(), trace::describe(raft), raft.membership());
-            // The receive mark is set while the store has an unfinished snapshot transfer.
-            dump += &format!("{:?}\n{:?}\n", process.replica, process.store.receive_mark());
+            dump += &format!("    {:?}\n", conditions(&process.engine));
         }
         dump
     }

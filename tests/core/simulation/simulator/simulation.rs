@@ -13,22 +13,23 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, Index, Membership, NodeId};
+use solder_peer::PeerEvent;
 use solder_raft as raft;
-use solder_replica::Event;
 use test_support::checkers::event_log::EventLog;
 use test_support::checkers::history::History;
 use test_support::checkers::raft_safety::RaftSafetyChecker;
 
-use super::config::{Config, Timeouts};
+use super::config::Config;
 use super::damage_checks::ReferenceStore;
 use super::faults::FaultState;
 use super::fork_checks::ForkChecker;
 use super::network::Network;
 use super::node::{NodeProcess, SimNode};
+use super::policy_checks::PolicyChecker;
 use super::queue::{EventQueue, SimEvent};
 use super::scenarios::ScenarioState;
 use super::workload::Workload;
-use super::{MILLI, Micros, SECOND, SimResult, Stats};
+use super::{MILLI, Micros, SECOND, SimResult, Stats, trace};
 
 /// Most runs have a few thousand events, and a few have 100,000. More than this is a livelock.
 const EVENTS_MAX: u64 = 5_000_000;
@@ -54,8 +55,6 @@ pub struct Simulation {
     /// All nodes that have ever existed, including removed and crashed nodes.
     pub nodes: BTreeMap<NodeId, SimNode>,
     pub network: Network,
-    /// The cluster's newest timeouts. A node may still use older timeouts.
-    pub timeouts: Timeouts,
 
     pub workload: Workload,
     pub faults: FaultState,
@@ -77,20 +76,19 @@ pub struct Checkers {
     pub raft_safety: RaftSafetyChecker,
     /// The highest commit index of any node. `raft_safety` sees only the entries given to a store.
     pub highest_commit: Index,
-    /// Only in runs that inject damage, and cannot fork.
+    /// `None` in runs that may fork.
     pub reference: Option<ReferenceStore>,
     /// Replaces the other checkers if `Config::may_fork` is true.
     pub forks: ForkChecker,
+    pub policies: PolicyChecker,
 }
 
 impl Simulation {
     /// Starts a cluster with an empty store, and schedules the first requests and faults.
     pub fn new(seed: u64, config: Config, bugs: Bugs) -> SimResult<Simulation> {
         let membership = config.initial_membership();
-        let needs_reference = config.injects_damage() && !config.may_fork();
-        let reference = needs_reference.then(|| ReferenceStore::new(membership.clone()));
+        let reference = (!config.may_fork()).then(|| ReferenceStore::new(&config));
         let mut sim = Simulation {
-            timeouts: config.timeouts,
             config,
             bugs,
             rng: Rng::with_seed(seed ^ SEED_SALT),
@@ -108,8 +106,8 @@ impl Simulation {
 
         for id in membership.members() {
             sim.add_node(id, membership.clone());
-            sim.start_node(id)?;
         }
+        sim.start_all_nodes()?;
         sim.put_nodes_behind_nat(&membership);
         sim.start_workload();
         sim.start_faults();
@@ -136,6 +134,7 @@ impl Simulation {
     pub fn run_until(&mut self, deadline: Micros) -> SimResult {
         while let Some((time, event)) = self.queue.pop_until(deadline) {
             self.now = time;
+            trace::set_time(time);
             self.stats.events += 1;
             if self.stats.events > EVENTS_MAX {
                 return Err(format!("the run has not ended after {EVENTS_MAX} events"));
@@ -160,15 +159,19 @@ impl Simulation {
             SimEvent::RunTask { node, incarnation, task } => {
                 self.run_task(node, incarnation, task)?
             }
-            SimEvent::UpdateTimeouts(id) => self.update_timeouts(id),
             SimEvent::Message(message) => self.receive_message(*message)?,
             SimEvent::PeerConnected { node, peer } => self.on_peer_connected(node, peer)?,
-            SimEvent::PeerLost { node, peer } => self.step_replica(node, Event::PeerLost(peer))?,
+            SimEvent::PeerLost { node, peer } => {
+                self.send_peer_event(node, PeerEvent::Disconnected(peer))?
+            }
+            SimEvent::Call(message) => self.on_call_message(*message)?,
             SimEvent::Handshake(handshake) => self.try_handshake(handshake)?,
             SimEvent::WakeClient { client, after_call } => self.wake_client(client, after_call)?,
             SimEvent::Request(request) => self.receive_request(*request)?,
             SimEvent::Response(response) => self.receive_response(*response),
             SimEvent::PollWatcher(watcher) => self.poll_watcher(watcher)?,
+            SimEvent::WakeOperator => self.wake_operator()?,
+            SimEvent::UseToken => self.use_token()?,
             SimEvent::Fault(fault) => self.on_fault_due(fault)?,
             SimEvent::TargetedFault { fault, target } => {
                 self.on_targeted_fault_due(fault, target)?
@@ -201,7 +204,7 @@ impl Simulation {
         self.nodes.get_mut(&id).expect("nodes are never deleted")
     }
 
-    /// Returns the process of a node that must be running.
+    /// Returns the process of a node that must have one. It may have halted.
     pub fn process(&self, id: NodeId) -> &NodeProcess {
         self.nodes[&id].process.as_ref().expect("the node is running")
     }
@@ -210,16 +213,18 @@ impl Simulation {
         self.node_mut(id).process.as_mut().expect("the node is running")
     }
 
+    /// The processes that take part in the cluster.
     pub fn processes(&self) -> impl Iterator<Item = &NodeProcess> {
-        self.nodes.values().filter_map(|node| node.process.as_ref())
+        let all = self.nodes.values().filter_map(|node| node.process.as_ref());
+        all.filter(|process| !process.is_halted)
     }
 
     /// Returns a node's Raft state, or `None` if the node is not running.
     pub fn raft(&self, id: NodeId) -> Option<&raft::Node> {
-        self.nodes.get(&id)?.process.as_ref().map(NodeProcess::raft)
+        self.nodes.get(&id)?.process.as_ref().filter(|it| !it.is_halted).map(NodeProcess::raft)
     }
 
-    /// A paused node counts as running.
+    /// A paused node counts as running, but a halted node does not.
     pub fn is_running(&self, id: NodeId) -> bool {
         self.raft(id).is_some()
     }

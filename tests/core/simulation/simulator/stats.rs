@@ -37,8 +37,8 @@ define_stats! {
     // Raft and the store.
     committed_entries,
     elections,
-    /// Ticks that a real server may sleep through.
-    idle_ticks,
+    /// Times that an engine has planned to sleep through ticks.
+    idle_sleeps,
     snapshots_started,
     snapshots_finished,
     /// Times that the store stopped between two parts of a large command.
@@ -67,7 +67,7 @@ define_stats! {
     connection_resets,
     /// New connections that were reported to a node that had no leader.
     connections_without_leader,
-    /// Times that a running node got new timeouts.
+    /// Changes of the cluster's timeouts.
     timeout_updates,
     /// Faults aimed at a new leader or at a node with a divergent log.
     targeted_faults,
@@ -116,8 +116,32 @@ define_stats! {
     votes_for_partners,
     /// See `damage_checks`.
     responses_withheld,
-    diverged_senders_stopped,
     stuck_runs,
+
+    // The engine's policies (see `policy_checks`).
+    /// Members that stopped after a failed write, and members that exited after their removal.
+    halts,
+    evictions,
+    /// Leaders whose disk hung for long enough that they had to resign.
+    hung_leaders,
+    /// Damaged stores that a recheck has brought back, and those of them that it has salvaged.
+    stores_resumed,
+    stores_salvaged,
+    damaged_databases_freed,
+    comparisons,
+    /// Entries that a store has applied wrongly, and the chunks that such a store has sent.
+    altered_entries,
+    diverged_chunks,
+    stores_outvoted,
+    /// Runs that ended with a conflict between results.
+    runs_in_conflict,
+    alarms_raised,
+    alarms_cleared,
+    fresh_copies,
+    leases_expired,
+    tokens_revoked,
+    /// Uses of a revoked token on a member that had yet to apply the revocation.
+    lagging_token_uses,
 
     // Lost writes (see `fork_checks`).
     wal_tails_lost,

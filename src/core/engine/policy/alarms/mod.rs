@@ -17,7 +17,7 @@ mod conditions;
 
 use std::mem;
 
-use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Bug, Command, NodeId};
 
 use super::quotas;
 use crate::view::View;
@@ -100,7 +100,8 @@ impl Alarms {
         let has_recovered = self.is_for_full_disk
             && view.has_disk_space()
             && !view.node().is_catching_up()
-            && !self.is_alarm_for_quota(view, view.id());
+            && !self.is_alarm_for_quota(view, view.id())
+            && !view.has_bug(Bug::DiskAlarmStays);
         if has_recovered && self.has_no_space_alarm(view.id()) {
             return Some(change(AlarmAction::Deactivate, view.id(), AlarmKind::NoSpace));
         }

@@ -18,7 +18,7 @@ mod role_reasons;
 
 use std::time::{Duration, Instant};
 
-use solder_base::types::{Bytes, Command, Error, Forming, MemberRow, NodeId, Term};
+use solder_base::types::{Bug, Bytes, Command, Error, Forming, MemberRow, NodeId, Term};
 use solder_replica::RequestResult;
 use solder_replica::autopilot::{
     Autopilot as Advisor, AutopilotSettings, MembershipStep, Observation, RoleReason,
@@ -175,7 +175,10 @@ impl Autopilot {
         view: &View,
         recheck: &RecheckSchedule,
     ) -> Option<(MembershipStep, String)> {
-        if view.voters() != [view.id()] || !recheck.needs_copy(view) {
+        if view.voters() != [view.id()]
+            || !recheck.needs_copy(view)
+            || view.has_bug(Bug::NoSuccessor)
+        {
             return None;
         }
 
@@ -239,7 +242,7 @@ impl Autopilot {
             is_caught_up: is_caught_up && !quotas::is_too_small_to_vote(view, id),
             // This and `is_tested` also become true when the wait for them times out.
             has_ca_key: self.ca_key.is_key_wait_over(id, view.now),
-            is_tested: links.is_test_done(view, id),
+            is_tested: links.is_test_done(view, id) || view.has_bug(Bug::PromotesUntested),
             unreachable_peers: links.disconnected_from(view, id),
         }
     }

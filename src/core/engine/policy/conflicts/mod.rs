@@ -18,7 +18,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Error, Index, NodeId, Revision};
+use solder_base::types::{
+    AlarmAction, AlarmKind, AlarmRequest, Bug, Error, Index, NodeId, Revision,
+};
 use solder_mvcc::store::Store;
 use solder_replica::DigestScope;
 use solder_replica::comparison::{Comparison, Verdict};
@@ -68,7 +70,7 @@ impl Conflicts {
             comparison.record_applied(&[(store.applied(), store.state_hash())]);
         }
 
-        let is_in_conflict = !saved.is_empty();
+        let is_in_conflict = !saved.is_empty() && !view.has_bug(Bug::ConflictForgotten);
         Conflicts {
             comparison,
             remembered: BTreeMap::from_iter(saved),
@@ -206,14 +208,17 @@ impl Conflicts {
             self.revisions.clear();
         }
         let since = *self.disputed_since.get_or_insert(view.now);
-        self.is_in_conflict |= is_certain || view.now - since >= DISPUTE_GRACE;
+        let is_grace_over =
+            view.now - since >= DISPUTE_GRACE && !view.has_bug(Bug::DisputeNeverStops);
+        self.is_in_conflict |= is_certain || is_grace_over;
         is_new
     }
 
     /// What to do about a dispute, once the other members have had the chance to support this
     /// member.
     pub(crate) fn settlement(&self, view: &View, alarms: &Alarms) -> Option<Settlement> {
-        if self.verdict(view) == Verdict::Outvoted {
+        let gives_up = view.has_bug(Bug::OneWitnessOutvotes) && self.is_deadlocked(view);
+        if self.verdict(view) == Verdict::Outvoted || gives_up {
             let others: Vec<_> =
                 self.comparison.dissenters().map(|id| view.display_name(id)).collect();
             let reason = format!("its data differs from the data of {}", others.join(", "));

@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant};
 
+use solder_base::types::Bug;
+
 use super::{StoreLimits, StoreReport};
 use crate::output::Purpose;
 use crate::policy::Round;
@@ -50,7 +52,8 @@ pub(crate) struct FreshCopy {
 impl FreshCopy {
     /// Asks the leader for the size of its store while the map is full.
     pub(crate) fn on_tick(&mut self, view: &View) -> Vec<Call> {
-        if !view.is_map_full() || !self.round.is_due(view) {
+        if !view.is_map_full() || !self.round.is_due(view) || view.has_bug(Bug::FullMapNeverCopied)
+        {
             return Vec::new();
         }
 

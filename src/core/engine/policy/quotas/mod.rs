@@ -16,7 +16,7 @@ mod usage;
 
 use std::mem;
 
-use solder_base::types::{AlarmKind, Command, Error, NodeId, ReservePurpose, Revision};
+use solder_base::types::{AlarmKind, Bug, Command, Error, NodeId, ReservePurpose, Revision};
 
 pub(crate) use self::full_map::FreshCopy;
 pub use self::limits::StoreReport;
@@ -190,7 +190,8 @@ fn enforced_quota(view: &View) -> MemberQuota {
 /// The member whose quota does not allow a write of this size, if there is one.
 pub(crate) fn exceeded_by(view: &View, more_bytes: u64) -> Option<NodeId> {
     let quota = enforced_quota(view);
-    let is_allowed = view.storage.usage.allows(more_bytes, quota.bytes);
+    let is_allowed =
+        view.storage.usage.allows(more_bytes, quota.bytes) || view.has_bug(Bug::QuotaIgnored);
     if is_allowed { None } else { Some(quota.member) }
 }
 

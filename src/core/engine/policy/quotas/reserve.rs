@@ -1,5 +1,5 @@
-//! Counts what this member writes for devices beyond the store's quota. This *reserve* lets device
-//! commands through when the store is full. Each `ReservePurpose` has its own limit.
+//! Counts what this member writes beyond the store's quota. This *reserve* lets a few essential
+//! writes through when the store is full. Each `ReservePurpose` has its own limit.
 //!
 //! The reserve counts proposed bytes instead of the store's size, because a store can be any amount
 //! above its quota: the quota may have been lowered, or other boards may have larger quotas.

@@ -10,6 +10,7 @@
 
 use std::time::{Duration, Instant};
 
+use solder_base::types::Bug;
 use solder_mvcc::store::RecheckScope;
 
 use crate::view::View;
@@ -50,6 +51,9 @@ impl RecheckSchedule {
     /// The recheck to start now, if one is due.
     pub(crate) fn take_due(&mut self, view: &View) -> Option<RecheckScope> {
         let node = view.node();
+        if self.has_failed && view.has_bug(Bug::RecheckNotRepeated) {
+            return None;
+        }
         if !node.is_store_damaged() || !self.start_if_due(view.now) {
             return None;
         }

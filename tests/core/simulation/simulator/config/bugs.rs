@@ -19,6 +19,10 @@ use crate::simulator::{MILLI, SECOND};
 
 impl Config {
     pub fn tuned_for_bug(bug: Bug, seed: u64) -> Config {
+        if let Some(preset) = preset_for_policy_bug(bug) {
+            return preset(seed);
+        }
+
         let mut config = Config::random_mixed(&mut Rng::with_seed(seed));
         config.fault_intervals.rollback = None;
         config.autopilot = None;
@@ -42,6 +46,23 @@ impl Config {
         }
         config
     }
+}
+
+/// The bugs in the engine need no tuning. The runs that exercise their policy find them.
+fn preset_for_policy_bug(bug: Bug) -> Option<fn(u64) -> Config> {
+    Some(match bug {
+        Bug::ComparesOnlyOnce
+        | Bug::DisputeNeverStops
+        | Bug::OneWitnessOutvotes
+        | Bug::ConflictForgotten => Config::with_wrong_results,
+        Bug::RecheckNotRepeated => Config::with_failing_reads,
+        Bug::NoSuccessor => Config::with_damage,
+        Bug::QuotaIgnored | Bug::FullMapNeverCopied => Config::with_quotas,
+        Bug::HungDiskIgnored => Config::with_hung_disks,
+        Bug::PromotesUntested => Config::with_nat,
+        Bug::DiskAlarmStays | Bug::RevocationSavedLate => Config::random,
+        _ => return None,
+    })
 }
 
 /// Resets the cluster to three voters with healthy clocks, disks and network, and no faults.
@@ -170,6 +191,7 @@ fn tune_for_voter_replacement(config: &mut Config) {
         spare_learners: 1,
         // Longer than the leader's view of a voter can be out of date.
         replace_after: VIEW_AGE_MAX + SECOND,
+        is_forming: false,
     });
 }
 

@@ -28,6 +28,8 @@ pub struct Config {
     pub autopilot: Option<AutopilotConfig>,
     pub timeouts: Timeouts,
     pub limits: Limits,
+    /// The quota of the second node. `quota_of` has the others.
+    pub quota_bytes: Option<u64>,
     pub workload: WorkloadConfig,
 
     pub network: NetworkConfig,
@@ -35,6 +37,8 @@ pub struct Config {
     pub store: StoreConfig,
     /// Each node's clock is slow by a random percentage up to this value.
     pub clock_slowdown_percent_max: u64,
+    /// How often an input waits for others, so that one turn of the engine handles several.
+    pub delayed_turn_per_mille: u32,
 
     pub fault_phase_duration: Micros,
     pub fault_intervals: FaultIntervals,
@@ -50,6 +54,8 @@ pub struct Config {
     pub targeted_fault_per_mille: u32,
     /// A scripted sequence of faults, for a situation that is too rare to occur at random.
     pub scenario: Option<Scenario>,
+    /// Nothing keeps a leader with a hung disk from handing over.
+    pub expects_handovers: bool,
 }
 
 impl Config {
@@ -64,7 +70,36 @@ impl Config {
     }
 
     pub fn injects_damage(&self) -> bool {
-        self.fault_intervals.store_damage.or(self.fault_intervals.wal_damage).is_some()
+        let FaultIntervals {
+            store_damage,
+            wal_damage,
+            failing_reads,
+            history_damage,
+            wrong_result,
+            ..
+        } = self.fault_intervals;
+        store_damage.or(wal_damage).or(failing_reads).or(history_damage).or(wrong_result).is_some()
+    }
+
+    /// Whether only NAT keeps nodes apart.
+    pub fn has_fixed_links(&self) -> bool {
+        let FaultIntervals { partition, crash, .. } = self.fault_intervals;
+        self.nodes_behind_nat > 0 && partition.or(crash).is_none()
+    }
+
+    /// The first node has a larger quota than the second, and a learner's is the smallest.
+    pub fn quota_of(&self, id: NodeId) -> Option<u64> {
+        let quota = self.quota_bytes?;
+        Some(match id.0 {
+            id if id > self.voters => quota / 3,
+            1 if self.voters > 1 => 2 * quota,
+            _ => quota,
+        })
+    }
+
+    /// The size at which a node's database is full. The data fills only that of a learner.
+    pub fn map_bytes_of(&self, id: NodeId) -> u64 {
+        self.quota_of(id).filter(|_| id.0 > self.voters).map_or(u64::MAX, |quota| 2 * quota)
     }
 
     /// Whether a quorum may lose synced writes (see `fork_checks`).
@@ -93,6 +128,8 @@ pub struct AutopilotConfig {
     pub spare_learners: u64,
     /// How long a voter must be unreachable before autopilot replaces it.
     pub replace_after: Micros,
+    /// The cluster is forming until all initial members have served.
+    pub is_forming: bool,
 }
 
 impl AutopilotConfig {
@@ -107,13 +144,11 @@ impl AutopilotConfig {
 pub struct Timeouts {
     pub tick: Micros,
     pub election_ticks: u32,
-    /// A running node responds to each request within this time, if only with "result unknown".
-    pub request_ticks: u64,
 }
 
 impl Timeouts {
     /// etcd's defaults.
-    const DEFAULT: Timeouts = Timeouts { tick: 100 * MILLI, election_ticks: 10, request_ticks: 50 };
+    const DEFAULT: Timeouts = Timeouts { tick: 100 * MILLI, election_ticks: 10 };
 }
 
 /// Size limits in Solder's code. Random configs make them tiny, so that a short run reaches them.
@@ -204,11 +239,11 @@ pub struct DiskConfig {
     pub stall_max: Micros,
     /// The longest delay before the store runs its next job, such as applying entries.
     pub store_job_delay_max: Micros,
-    /// How often the store starts to write its in-memory changes to the database.
+    /// How long the store keeps changes in memory before it writes them to the database.
     pub flush_interval: Micros,
     /// The longest delay between two steps of such a flush.
     pub flush_step_delay_max: Micros,
-    /// The longest delay until the replica learns that a sync or an apply has finished.
+    /// The longest delay until the engine gets the report of a job.
     pub completion_delay_max: Micros,
 }
 
@@ -267,4 +302,9 @@ pub struct FaultIntervals {
     pub store_damage: Option<Micros>,
     pub wal_damage: Option<Micros>,
     pub lost_writes: Option<Micros>,
+    pub read_only_disk: Option<Micros>,
+    pub hung_disk: Option<Micros>,
+    pub failing_reads: Option<Micros>,
+    pub history_damage: Option<Micros>,
+    pub wrong_result: Option<Micros>,
 }

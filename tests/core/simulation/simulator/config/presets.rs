@@ -29,6 +29,7 @@ impl Config {
             autopilot: None,
             timeouts: Timeouts::DEFAULT,
             limits: Limits::GENEROUS,
+            quota_bytes: None,
             workload: WorkloadConfig {
                 clients,
                 // A client pauses for a uniformly random time between its requests.
@@ -47,6 +48,8 @@ impl Config {
             disk: DiskConfig::healthy(),
             store: StoreConfig::default(),
             clock_slowdown_percent_max: 0,
+            delayed_turn_per_mille: 0,
+            expects_handovers: false,
             fault_phase_duration: duration,
             fault_intervals: FaultIntervals::default(),
             targeted_fault_per_mille: 0,
@@ -87,6 +90,10 @@ impl Config {
         config.voters = rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
         config.relay_learners = u64::from(config.voters == 1 || rng.one_in(5));
         config.autopilot = config.autopilot.filter(|_| rng.one_in(3));
+        if config.voters == 1 && !rng.one_in(4) {
+            // Only autopilot gives a damaged sole voter a successor.
+            config.enable_autopilot(AutopilotConfig::for_one_voter());
+        }
         config.damages_majority = rng.one_in(3);
 
         config.fault_phase_duration = rng.u64(4..9) * SECOND;
@@ -98,6 +105,7 @@ impl Config {
         let interval = Some(rng.pick(&[1, 2, 3]) * SECOND);
         (faults.store_damage, faults.wal_damage) =
             rng.pick(&[(interval, None), (None, interval), (interval, interval)]);
+        faults.failing_reads = rng.one_in(4).then_some(3 * SECOND);
         faults.membership_change = rng.one_in(3).then_some(SECOND);
         // These faults assume that no other node loses data.
         faults.rollback = None;
@@ -146,6 +154,80 @@ impl Config {
             ..FaultIntervals::default()
         };
         config.with_power_cuts(seed)
+    }
+
+    /// A short run in which members apply an entry wrongly, and may crash or lose messages.
+    pub fn with_wrong_results(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let (voters, learners) =
+            rng.pick(&[(1, 1), (1, 2), (2, 0), (2, 1), (3, 0), (3, 0), (3, 1), (5, 0)]);
+        let mut config = Config::fault_free(voters, 15, rng.u64(4..10) * SECOND);
+        config.relay_learners = learners;
+        config.damages_majority = rng.one_in(4);
+        config.workload.compaction_per_mille = 30;
+        config.fault_intervals.wrong_result = Some(2 * SECOND);
+        if voters == 1 {
+            config.enable_autopilot(AutopilotConfig::for_one_voter());
+        }
+        config.add_mild_faults(rng)
+    }
+
+    /// A short run in which reads of intact databases fail for a while.
+    pub fn with_failing_reads(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::fault_free(rng.pick(&[1, 1, 2, 3]), 15, 8 * SECOND);
+        config.damages_majority = true;
+        config.fault_intervals.failing_reads = Some(3 * SECOND);
+        config.add_mild_faults(rng)
+    }
+
+    /// One board whose LMDB file loses old versions of keys, so that it salvages itself.
+    pub fn with_lost_history(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::fault_free(1, 15, 6 * SECOND);
+        config.store.use_lmdb = true;
+        config.workload.keys = 3;
+        config.workload.compaction_per_mille = 0;
+        config.fault_intervals.history_damage = Some(2 * SECOND);
+        config.add_mild_faults(rng)
+    }
+
+    /// The data outgrows the voters' quotas and a learner's map, while an operator frees space.
+    pub fn with_quotas(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::fault_free(rng.pick(&[1, 2, 3, 3]), 30, 12 * SECOND);
+        config.relay_learners = rng.u64(..=1);
+        config.quota_bytes = Some(rng.pick(&[120_000, 200_000]));
+        config.limits.unflushed_bytes = 20_000;
+        config.workload.keys = 4;
+        config.workload.value_bytes_max = 9_000;
+        config.workload.compaction_per_mille = 0;
+        config.fault_intervals.full_database = rng.one_in(4).then_some(6 * SECOND);
+        config.add_mild_faults(rng)
+    }
+
+    /// The only fault is that one disk at a time hangs.
+    pub fn with_hung_disks(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::fault_free(rng.pick(&[3, 3, 5]), 10, 20 * SECOND);
+        config.fault_intervals.hung_disk = Some(3 * SECOND);
+        config.expects_handovers = true;
+        config
+    }
+
+    /// Adds some of the faults that leave the cluster time to act.
+    fn add_mild_faults(mut self, rng: &mut Rng) -> Config {
+        self.delayed_turn_per_mille = rng.pick(&[0, 300]);
+        self.network.loss_per_mille = rng.pick(&[0, 0, 20]);
+        self.network.notification_per_mille = 1000;
+        self.disk.flush_interval = rng.pick(&[200 * MILLI, 2 * SECOND]);
+        self.limits.log_in_memory_bytes = rng.pick(&[3_000, 256_000]);
+
+        let faults = &mut self.fault_intervals;
+        faults.crash = rng.bool().then_some(3 * SECOND);
+        faults.partition = rng.one_in(3).then_some(5 * SECOND);
+        faults.leader_transfer = rng.one_in(4).then_some(3 * SECOND);
+        self
     }
 
     /// Power cuts of all nodes, in which one disk drops its last writes (see `late_board`).
@@ -217,5 +299,16 @@ impl Config {
         config.workload.value_bytes_max = 2_000;
         config.limits.log_in_memory_bytes = 64_000;
         config
+    }
+}
+
+impl AutopilotConfig {
+    fn for_one_voter() -> AutopilotConfig {
+        AutopilotConfig {
+            voters_max: 1,
+            spare_learners: 0,
+            replace_after: 10 * SECOND,
+            is_forming: false,
+        }
     }
 }

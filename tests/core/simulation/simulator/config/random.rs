@@ -40,7 +40,10 @@ impl Config {
             fault_intervals: FaultIntervals::mixed(rng, voters),
             workload: WorkloadConfig::random(rng),
             limits: Limits::random(rng),
+            delayed_turn_per_mille: rng.pick(&[0, 100, 700]),
             timeouts: Timeouts::DEFAULT,
+            quota_bytes: None,
+            expects_handovers: false,
             relay_learners: 0,
             nodes_behind_nat: 0,
             autopilot: None,
@@ -150,11 +153,9 @@ impl FaultIntervals {
             overwrite_then_crash: choose(8 * SECOND).filter(|_| voters > 2),
             connection_reset: choose(SECOND).filter(|_| voters > 1),
             timeout_change: choose(5 * SECOND),
-            rollback: None,
-            full_minority: None,
-            store_damage: None,
-            wal_damage: None,
-            lost_writes: None,
+            read_only_disk: choose(12 * SECOND),
+            hung_disk: choose(8 * SECOND),
+            ..FaultIntervals::default()
         }
     }
 
@@ -173,17 +174,14 @@ impl AutopilotConfig {
             spare_learners: rng.u64(..4),
             // Long enough for a leader to notice which nodes are reachable.
             replace_after: rng.pick(&[10, 12, 15]) * SECOND,
+            is_forming: rng.one_in(4),
         }
     }
 }
 
 impl Timeouts {
     pub fn random(rng: &mut Rng) -> Timeouts {
-        Timeouts {
-            tick: rng.pick(&[50, 100, 200]) * MILLI,
-            election_ticks: rng.pick(&[5, 10, 20]),
-            request_ticks: rng.pick(&[25, 50, 100]),
-        }
+        Timeouts { tick: rng.pick(&[50, 100, 200]) * MILLI, election_ticks: rng.pick(&[5, 10, 20]) }
     }
 }
 

@@ -5,14 +5,14 @@
 //! fault, and schedules its end in virtual time. `target` is the node that the fault is aimed at.
 //! If it is `None`, `choose_victim` picks a node at random.
 
-use solder_base::types::NodeId;
+use solder_base::types::{self, ClusterChange, Command, NodeId};
 
 use super::Fault;
 use crate::simulator::config::Timeouts;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::Simulation;
-use crate::simulator::{MILLI, Micros, SECOND};
+use crate::simulator::{MILLI, Micros, SECOND, SimResult};
 
 impl Simulation {
     pub(super) fn partition(&mut self, target: Option<NodeId>) {
@@ -71,12 +71,18 @@ impl Simulation {
         }
     }
 
-    /// Each node applies the change at a different time, so their timeouts differ for a while.
-    pub(super) fn change_timeouts(&mut self) {
-        self.timeouts = Timeouts::random(&mut self.rng);
-        for id in self.nodes_with_disk() {
-            let delay = self.rng.u64(..3 * SECOND);
-            self.schedule(delay, SimEvent::UpdateTimeouts(id));
-        }
+    /// Each node adopts the timeouts when it applies the change, so they differ for a while.
+    pub(super) fn change_timeouts(&mut self) -> SimResult {
+        let Timeouts { tick, election_ticks } = Timeouts::random(&mut self.rng);
+        let heartbeat_ms = (tick / MILLI) as u32;
+        let election_ms = heartbeat_ms * election_ticks;
+        let timeouts = types::Timeouts { heartbeat_ms, election_ms, is_automatic: false };
+
+        let change = ClusterChange { timeouts: Some(timeouts), level: None };
+        let node = self.random_node();
+        self.propose(node, Command::UpdateCluster(change), |sim, result| {
+            sim.stats.timeout_updates += u64::from(result.is_ok());
+            Ok(())
+        })
     }
 }

@@ -1,16 +1,21 @@
 //! Damages the database or the WAL of a node, while it runs or during a power cut.
 //!
-//! The node finds the damage by using the data, or in a scan (see `node/repair.rs`).
+//! The node finds the damage by using the data, or in a scan (see `node/calls.rs`). Only a comparison
+//! with other members finds an entry that was applied wrongly.
 
-use solder_base::types::NodeId;
+use std::sync::atomic::Ordering::Relaxed;
+
+use solder_base::types::{Command, Entry, NodeId, Payload};
 use solder_mvcc::store::Table;
 use test_support::sim_disk::{DamageKind, SimDisk};
 use test_support::store::SimBackend;
 
+use super::Fault;
 use crate::simulator::node::NodeProcess;
+use crate::simulator::queue::SimEvent;
 use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::Simulation;
-use crate::simulator::{SECOND, Stats, trace};
+use crate::simulator::{MILLI, SECOND, Stats, trace};
 
 /// What the simulator knows about the damage on one node's disk.
 #[derive(Default)]
@@ -25,6 +30,32 @@ pub struct InjectedDamage {
     pub is_store_lost: bool,
     /// An earlier, intact state of the database, from which stale rows come.
     pub earlier_rows: Option<SimBackend>,
+    /// A snapshot is filling a new database, in place of a damaged one.
+    pub is_being_replaced: bool,
+    /// Counts the faults that can make the store's results wrong.
+    pub injections: u64,
+    /// The next put is changed in memory, on its way to the store.
+    pub alters_next_put: bool,
+    /// Reads of the database have failed, or writes to any file, at some time in this run.
+    pub has_had_read_error: bool,
+    pub has_had_write_error: bool,
+}
+
+impl InjectedDamage {
+    pub fn may_fail_checks(&self) -> bool {
+        self.is_store_suspect || self.has_had_read_error
+    }
+
+    /// The store has passed a check.
+    pub fn clear_suspicion(&mut self) {
+        self.is_store_suspect = false;
+    }
+
+    pub fn on_replaced(&mut self) {
+        self.is_store_suspect = false;
+        self.is_being_replaced = true;
+        self.earlier_rows = None;
+    }
 }
 
 impl Simulation {
@@ -58,7 +89,9 @@ impl Simulation {
 
     /// Called at the end of the fault phase, so that no run with damage enabled passes without any.
     pub fn ensure_damage(&mut self) {
-        while self.config.injects_damage() && self.stats.damage_injected == 0 {
+        let faults = &self.config.fault_intervals;
+        let is_enabled = faults.store_damage.or(faults.wal_damage).is_some();
+        while is_enabled && self.stats.damage_injected == 0 {
             self.config.damages_majority = true;
             self.inject_damage(None, Self::damage_store);
         }
@@ -68,7 +101,7 @@ impl Simulation {
     fn may_damage(&self, victim: NodeId) -> bool {
         let is_damaged = |id: NodeId| {
             let damage = &self.nodes[&id].storage.damage;
-            damage.is_store_suspect || damage.is_wal_suspect || !self.is_intact(id)
+            damage.is_wal_suspect || self.is_tainted(id) || !self.is_intact(id)
         };
         let voters = &self.faults.committed_membership.voters;
         let damaged = voters.iter().filter(|&&id| id == victim || is_damaged(id)).count();
@@ -119,7 +152,72 @@ impl Simulation {
         };
         trace::log(self.now, || format!("{id} is damaged: {what}, {table:?}, {has_changed}"));
         storage.damage.is_store_suspect |= has_changed;
+        storage.damage.injections += u64::from(has_changed);
         has_changed
+    }
+
+    /// Makes all reads of the database fail for a while, as a loose SD card does.
+    pub(super) fn fail_reads(&mut self, id: NodeId) -> bool {
+        let storage = &mut self.node_mut(id).storage;
+        storage.database.state.is_unreadable.store(true, Relaxed);
+        storage.damage.has_had_read_error = true;
+
+        let duration = self.rng.u64(50 * MILLI..4 * SECOND);
+        self.schedule(duration, SimEvent::Fault(Fault::RestoreReads(id)));
+        true
+    }
+
+    /// Damages a client's value in LMDB's file that a later put has replaced, and that the database
+    /// no longer needs. A salvage then loses only history.
+    pub(super) fn damage_history(&mut self, id: NodeId) -> bool {
+        let Some(flushed) = self.nodes[&id].process.as_ref().map(|it| it.store().flushed().index)
+        else {
+            return false;
+        };
+        let Some(reference) = &self.checkers.reference else { return false };
+
+        let events = self.checkers.event_log.events();
+        let stored =
+            &events[..events.partition_point(|it| it.at.main <= reference.revision_at(flushed))];
+        let Some(last) = self.rng.choice(stored).filter(|event| event.key.starts_with(b"k")) else {
+            return false;
+        };
+        let earlier = stored.iter().find(|event| event.key == last.key && event.at < last.at);
+        let Some(value) = earlier.and_then(|event| event.value.clone()) else { return false };
+
+        let storage = &mut self.node_mut(id).storage;
+        let has_changed = storage.database.damage_value(&value);
+        storage.damage.is_store_suspect |= has_changed;
+        storage.damage.injections += u64::from(has_changed);
+        has_changed
+    }
+
+    pub(super) fn alter_next_put(&mut self, target: Option<NodeId>) {
+        let id = self.choose_victim(target);
+        let is_first = self.stats.altered_entries == 0
+            && self.nodes.values().all(|node| !node.storage.damage.alters_next_put);
+        self.node_mut(id).storage.damage.alters_next_put |=
+            is_first || self.config.damages_majority;
+    }
+
+    /// Called with the entries on their way to a store. The store then has a wrong result, although
+    /// it passes all its checks.
+    pub fn maybe_alter_entry(&mut self, id: NodeId, entries: &mut [Entry]) {
+        let damage = &mut self.nodes.get_mut(&id).unwrap().storage.damage;
+        for entry in entries {
+            if damage.alters_next_put
+                && let Payload::Command { data, .. } = &mut entry.payload
+                && let Ok(Command::Put(mut put)) = Command::decode(data)
+            {
+                trace::log(self.now, || format!("{id} is damaged: it misreads {}", entry.id));
+                put.value = format!("misread by {id}").as_str().into();
+                *data = Command::Put(put).encode();
+
+                damage.alters_next_put = false;
+                damage.injections += 1;
+                self.stats.altered_entries += 1;
+            }
+        }
     }
 
     pub(super) fn damage_wal(&mut self, id: NodeId) -> bool {
@@ -152,7 +250,7 @@ impl Simulation {
         let node = &self.nodes[&id];
         let Some(process) = &node.process else { return false };
         !node.storage.damage.is_store_suspect
-            && process.store.flushed() > self.faults.membership_entry
+            && process.store().flushed() > self.faults.membership_entry
             && *process.raft().membership() == self.faults.committed_membership
     }
 }

@@ -1,4 +1,4 @@
-//! Temporary disk faults: slow disks, failing syncs and full disks.
+//! Temporary disk faults: slow, hung, read-only and full disks, and failing syncs.
 //!
 //! The cluster simulator calls these methods when a fault is due. `target` is the node that the
 //! fault is aimed at. If it is `None`, `choose_victim` picks a node at random. Each node has a
@@ -26,15 +26,38 @@ impl Simulation {
         self.node_mut(victim).slow_disk_until = self.now + duration;
     }
 
-    /// The node crashes at its next sync. The crash also ends this fault.
+    /// The node halts at its next sync. A restart ends this fault.
     pub(super) fn fail_syncs(&mut self, target: Option<NodeId>) {
         let victim = self.choose_victim(target);
+        self.node_mut(victim).storage.damage.has_had_write_error = true;
         self.set_wal_faults(victim, Faults { sync_fails: true, ..Faults::default() });
+    }
+
+    /// Like `fail_syncs`, but for every write. In half of the cases, the WAL is on another disk.
+    pub(super) fn make_read_only(&mut self, target: Option<NodeId>) {
+        let victim = self.choose_victim(target);
+        if self.rng.bool() {
+            self.set_wal_faults(victim, Faults { write_fails: true, ..Faults::default() });
+        }
+
+        let storage = &mut self.node_mut(victim).storage;
+        storage.set_read_only(true);
+        storage.damage.has_had_write_error = true;
+    }
+
+    /// Only one disk hangs at a time.
+    pub(super) fn hang_disk(&mut self, target: Option<NodeId>) {
+        let victim = self.choose_victim(target);
+        let recently = self.now.saturating_sub(2 * SECOND);
+        if self.nodes.values().all(|node| node.hung_disk_until <= recently) {
+            self.node_mut(victim).hung_disk_until = self.now + self.rng.u64(2 * SECOND..9 * SECOND);
+        }
     }
 
     pub(super) fn fill_wal(&mut self, target: Option<NodeId>) {
         self.stats.wal_disks_filled += 1;
         let victim = self.choose_victim(target);
+        self.faults.had_full_disk.insert(victim);
         // The existing files remain, but they cannot grow.
         self.set_wal_faults(victim, Faults { capacity_bytes: Some(0), ..Faults::default() });
 
@@ -52,6 +75,7 @@ impl Simulation {
 
     pub(super) fn fill_database(&mut self, target: Option<NodeId>) {
         let victim = self.choose_victim(target);
+        self.faults.had_full_disk.insert(victim);
         self.nodes[&victim].storage.database.set_full(true);
 
         let duration = self.rng.u64(SECOND..6 * SECOND);
@@ -65,6 +89,8 @@ impl Simulation {
         let largest_minority = (nodes.len() - 1) / 2;
         let (full, free) = nodes.split_at(self.rng.usize(..=largest_minority));
         self.stats.minority_disks_filled += full.len() as u64;
+
+        self.faults.had_full_disk.extend(full);
 
         let now = self.now;
         for &id in full {

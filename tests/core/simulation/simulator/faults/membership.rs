@@ -8,9 +8,10 @@
 //! Some runs enable autopilot, the part of Solder that promotes and demotes members automatically.
 
 use solder_base::types::{Bytes, Membership, MembershipChange, NodeId};
-use solder_replica::Event;
+use solder_engine::{Proposer, Request};
 
 use crate::simulator::SimResult;
+use crate::simulator::node::member_row;
 use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::Simulation;
 
@@ -77,10 +78,23 @@ impl Simulation {
             return Ok(());
         }
         self.stats.membership_changes += 1;
-        let request = self.register_unchecked_request(receiver);
-        // Raft only stores `info` with the change, so any bytes will do.
-        let info = Bytes::from(format!("{change:?}").as_str());
-        self.step_replica(receiver, Event::ChangeMembers { request, change, info })
+        let info = match change {
+            MembershipChange::AddLearner(id) | MembershipChange::AddVoter(id) => {
+                member_row(id).encode()
+            }
+            _ => Bytes::new(),
+        };
+        let now = self.set_clock(receiver);
+        let request =
+            |slot| Request::ChangeMembers(change, info, Proposer::new("change", slot, now));
+        self.request(receiver, request, |_, _| Ok(()))
+    }
+
+    pub fn is_removal_committed(&self, id: NodeId) -> bool {
+        self.checkers
+            .reference
+            .as_ref()
+            .is_some_and(|it| it.store.membership().removed.contains(&id))
     }
 
     fn random_membership_change(&mut self) -> Option<MembershipChange> {
@@ -123,7 +137,10 @@ impl Simulation {
         let Some(leader) = self.leader() else { return Ok(()) };
         self.stats.leader_transfers += 1;
         let to = self.rng.bool().then(|| self.random_node());
-        let request = self.register_unchecked_request(leader);
-        self.step_replica(leader, Event::TransferLeader { request, to })
+        self.request_transfer(leader, to)
+    }
+
+    pub fn request_transfer(&mut self, leader: NodeId, to: Option<NodeId>) -> SimResult {
+        self.request(leader, |slot| Request::TransferLeader(to, slot), |_, _| Ok(()))
     }
 }

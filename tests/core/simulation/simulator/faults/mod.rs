@@ -14,6 +14,9 @@ mod overwrite_then_crash;
 mod rollback;
 mod targeted;
 
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+
 use solder_base::types::{EntryId, Membership, NodeId};
 
 pub use self::damage::InjectedDamage;
@@ -62,11 +65,22 @@ pub enum Fault {
     WalDamage,
     /// Cuts the power, and drops the last synced batches of one or more WALs.
     LostWrites,
+    /// Makes all writes of a node fail until it restarts.
+    ReadOnlyDisk,
+    /// Keeps a node's writes from finishing for a while.
+    HungDisk,
+    /// Makes the reads of a node's database fail for a while.
+    FailingReads,
+    /// Damages an old version of a key in LMDB's file.
+    HistoryDamage,
+    /// Makes a node apply one entry wrongly.
+    WrongResult,
 
     // Later steps of the faults above. They do not repeat.
     HealNetwork,
     FreeWal(NodeId),
     FreeDatabase(NodeId),
+    RestoreReads(NodeId),
     RestoreBackup,
     ReconnectOldLeader {
         old_leader: NodeId,
@@ -76,7 +90,7 @@ pub enum Fault {
     },
 }
 
-const REPEATING_FAULTS: [Fault; 18] = [
+const REPEATING_FAULTS: [Fault; 23] = [
     Fault::Partition,
     Fault::Crash,
     Fault::Pause,
@@ -95,6 +109,11 @@ const REPEATING_FAULTS: [Fault; 18] = [
     Fault::StoreDamage,
     Fault::WalDamage,
     Fault::LostWrites,
+    Fault::ReadOnlyDisk,
+    Fault::HungDisk,
+    Fault::FailingReads,
+    Fault::HistoryDamage,
+    Fault::WrongResult,
 ];
 
 impl Fault {
@@ -119,6 +138,11 @@ impl Fault {
             Fault::StoreDamage => intervals.store_damage,
             Fault::WalDamage => intervals.wal_damage,
             Fault::LostWrites => intervals.lost_writes,
+            Fault::ReadOnlyDisk => intervals.read_only_disk,
+            Fault::HungDisk => intervals.hung_disk,
+            Fault::FailingReads => intervals.failing_reads,
+            Fault::HistoryDamage => intervals.history_damage,
+            Fault::WrongResult => intervals.wrong_result,
             _ => None,
         }
     }
@@ -138,6 +162,8 @@ pub struct FaultState {
     pub last_election_at: Micros,
     /// When `Fault::FullMinority` last freed a full disk.
     last_disk_freed_at: Micros,
+    /// The nodes whose disk has been full at any time.
+    pub had_full_disk: BTreeSet<NodeId>,
 }
 
 impl FaultState {
@@ -192,7 +218,7 @@ impl Simulation {
             Fault::Crash => self.crash_one_or_all(target),
             Fault::Pause => self.pause(target),
             Fault::ConnectionReset => self.reset_connections(target),
-            Fault::TimeoutChange => self.change_timeouts(),
+            Fault::TimeoutChange => self.change_timeouts()?,
             Fault::SlowDisk => self.slow_down_disk(target),
             Fault::FailingSync => self.fail_syncs(target),
             Fault::FullWal => self.fill_wal(target),
@@ -202,6 +228,14 @@ impl Simulation {
             Fault::FullMinority => self.fill_minority(),
             Fault::StoreDamage => self.inject_damage(target, Self::damage_store),
             Fault::WalDamage => self.inject_damage(target, Self::damage_wal),
+            Fault::ReadOnlyDisk => self.make_read_only(target),
+            Fault::HungDisk => self.hang_disk(target),
+            Fault::FailingReads => self.inject_damage(target, Self::fail_reads),
+            Fault::RestoreReads(id) => {
+                self.nodes[&id].storage.database.state.is_unreadable.store(false, Relaxed)
+            }
+            Fault::HistoryDamage => self.inject_damage(target, Self::damage_history),
+            Fault::WrongResult => self.alter_next_put(target),
             Fault::LostWrites => self.lose_last_batches(),
             Fault::LostDisk => self.lose_disk(target),
             Fault::MembershipChange => self.change_membership(target)?,
@@ -215,7 +249,7 @@ impl Simulation {
         Ok(())
     }
 
-    fn random_node(&mut self) -> NodeId {
+    pub fn random_node(&mut self) -> NodeId {
         let nodes = self.nodes_with_disk();
         self.rng.pick(&nodes)
     }

@@ -14,7 +14,7 @@ use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::{Phase, Simulation};
 use crate::simulator::{MILLI, Micros, SECOND, SimResult};
 
-const TARGETABLE_FAULTS: [Fault; 11] = [
+const TARGETABLE_FAULTS: [Fault; 14] = [
     Fault::Partition,
     Fault::Crash,
     Fault::Pause,
@@ -26,6 +26,9 @@ const TARGETABLE_FAULTS: [Fault; 11] = [
     Fault::MembershipChange,
     Fault::StoreDamage,
     Fault::WalDamage,
+    Fault::ReadOnlyDisk,
+    Fault::HungDisk,
+    Fault::FailingReads,
 ];
 
 impl Simulation {

@@ -1,26 +1,31 @@
 //! Builds the process of a simulated node from its disks, in the same steps as a real server.
 //!
-//! Solder's real recovery code opens the store and the write-ahead log (WAL), as the last crash
-//! left them. The replica, Solder's Raft core, then continues from their combined state.
+//! Solder's real `Loader` combines the database, the write-ahead log (WAL) and the small files, as
+//! the last crash left them. The engine then continues from their state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use solder_base::types::{ClusterId, NodeId, StartHistory};
+use solder_engine::boot::{self, Content, Database, LoadError, Loader};
+use solder_engine::storage::Host as _;
+use solder_engine::storage::repair_log::{Evidence, RepairLog};
+use solder_engine::storage::token_feed;
+use solder_engine::{Engine, Inputs, MemberTable};
 use solder_mvcc::store::{Backend, Store, StoreError};
-use solder_replica::Replica;
-use solder_replica::boot::{self, BootOptions, FoundStore, OpenedStorage};
-use solder_wal::{self as wal, Recovered, WalDamage, WalError};
+use solder_replica::boot::{BootError as WalBootError, OpenedStorage};
+use solder_wal::{Recovered, WalDamage, WalError};
 use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;
 
+use super::NodeProcess;
+use super::connections::Links;
 use super::flush::FlushThread;
+use super::host::SimHost;
 use super::store::StoreThread;
 use super::wal::WalThread;
-use super::{NodeProcess, Storage};
-use crate::simulator::autopilot::AutopilotDriver;
-use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::Simulation;
 
 pub const CLUSTER_ID: ClusterId = ClusterId(0x50_1d);
@@ -30,12 +35,24 @@ impl Simulation {
         let starts = self.record_start(id);
         let start = starts.last();
 
-        let backend = self.nodes[&id].storage.database.open()?;
-        let found = self.open_store(id, backend.clone())?;
-        let opened = self.open_wal(id, found, backend.clone())?;
-        self.on_storage_opened(id, &opened)?;
+        let options = self.engine_options(id);
+        let node = &self.nodes[&id];
+        let host = Arc::new(SimHost::new(&node.storage, node.local_time(self.now)));
+        let repairs = Arc::new(RepairLog::load(host.clone(), options.ids.incarnation));
+        let backend = node.storage.database.open()?;
+        let content = self.open_store(id, backend.clone(), &repairs)?;
 
-        let OpenedStorage { store, wal, boot: mut recovered, .. } = opened;
+        let rng = self.rng.fork();
+        let mut loader =
+            Loader { options: &options, host: host.clone(), repairs: repairs.clone(), rng };
+        let database = Database { backend: backend.clone(), content };
+        let mut storage = loader
+            .open_storage(database, self.nodes[&id].storage.wal_disk.clone())
+            .map_err(|error| self.classify(id, error))?;
+        repairs.save();
+        self.on_storage_opened(id, &storage.opened)?;
+
+        let OpenedStorage { store, boot: recovered, .. } = &mut storage.opened;
         let mut hard_state = recovered.restored.hard_state;
         if recovered.restored.loss.is_some() {
             // Every start takes this term from the store, until the damaged WAL is replaced.
@@ -56,15 +73,34 @@ impl Simulation {
             }
         }
 
+        let mut member_table = MemberTable::new(&storage.rows);
+        member_table.set_own_name(id, format!("node{}", id.0));
+        let (mut loaded, wal) = loader
+            .finish(storage, member_table)
+            .map_err(|error| self.classify(id, error.into()))?;
+        loaded.conflicts.clone_from(&self.nodes[&id].storage.conflicts);
+        let inbox = loaded.inbox.clone();
+
+        // The random offset keeps the nodes from ticking in step.
+        let offset = Duration::from_micros(self.rng.u64(..self.config.timeouts.tick));
+        let (engine, store) = Engine::start(options, loaded, self.rng.fork(), host.now() - offset);
+
         Ok(NodeProcess {
-            replica: Replica::new(self.replica_options(id), recovered, self.rng.fork()),
-            store,
-            autopilot: AutopilotDriver::default(),
+            engine,
+            inputs: Inputs::default(),
+            turn_at: None,
+            is_halted: false,
+            waiters: Vec::new(),
+            tokens: BTreeSet::new(),
+            host,
+            repairs,
             wal_thread: WalThread::new(wal, durability),
-            store_thread: StoreThread::new(),
+            store_thread: StoreThread::new(store),
             flush_thread: FlushThread::new(backend),
-            completions: VecDeque::new(),
-            last_completion_at: 0,
+            inbox,
+            reports: VecDeque::new(),
+            last_report_at: 0,
+            links: Links::default(),
             start,
             peer_memories: BTreeMap::new(),
             owed_handshakes: BTreeSet::new(),
@@ -95,66 +131,67 @@ impl Simulation {
         starts
     }
 
+    /// Opens the database. A server checks all of a small store, but only parts of a large one.
     fn open_store(
         &mut self,
         id: NodeId,
         backend: Arc<dyn Backend>,
-    ) -> Result<FoundStore, StoreError> {
-        let is_suspect = self.nodes[&id].storage.damage.is_store_suspect;
-        let mut store = match Store::open(backend, self.store_options(id)) {
-            Err(StoreError::Corrupt { .. }) if is_suspect => {
-                self.stats.unreadable_stores += 1;
-                self.node_mut(id).storage.damage.is_store_lost = true;
-                return Ok(FoundStore::Unreadable { members: Vec::new() });
-            }
-            result => result?,
+        repairs: &RepairLog,
+    ) -> Result<Content, BootError> {
+        let is_small = self.rng.bool() || repairs.get().store.is_some();
+        let check = |store: &Store| match is_small {
+            true => boot::check_store(store),
+            false => store.leases().and_then(|_| token_feed::read(store)).map(drop),
         };
-        if !store.is_initialised() {
-            store.init(CLUSTER_ID, self.nodes[&id].initial_membership.clone())?;
-        }
 
-        // A real server may have recorded the damage before it stopped.
-        if is_suspect && self.rng.one_in(3) {
-            store.mark_damaged();
-        }
-        Ok(FoundStore::Opened(Box::new(store)))
+        let (error, outline) = match Store::open(backend, self.store_options(id)) {
+            Err(error) => (error, None),
+            Ok(store) if repairs.hidden_damage().is_some() => {
+                return Ok(Content::Damaged { outline: Some(store.outline()), is_verified: true });
+            }
+            Ok(mut store) => {
+                if !store.is_initialised() {
+                    let membership = self.nodes[&id].initial_membership.clone();
+                    let rows = self.config.initial_rows(&membership);
+                    store.init_with(CLUSTER_ID, membership, &rows)?;
+                }
+                match check(&store) {
+                    Ok(()) => return Ok(Content::Usable(Box::new(store))),
+                    Err(error) => (error, store.receive_mark().is_none().then(|| store.outline())),
+                }
+            }
+        };
+
+        let damage = &mut self.node_mut(id).storage.damage;
+        let (StoreError::Corrupt { what }, true) = (&error, damage.may_fail_checks()) else {
+            return Err(error.into());
+        };
+        damage.is_store_lost |= outline.is_none();
+        self.stats.unreadable_stores += u64::from(outline.is_none());
+        repairs.on_store_damaged(what.clone(), Evidence::Check);
+        Ok(Content::Damaged { is_verified: outline.is_some(), outline })
     }
 
-    fn open_wal(
-        &mut self,
-        id: NodeId,
-        found: FoundStore,
-        backend: Arc<dyn Backend>,
-    ) -> Result<OpenedStorage<SimDisk>, BootError> {
-        let wal = wal::Options {
-            segment_bytes: self.config.limits.wal_segment_bytes,
-            cluster: CLUSTER_ID,
-            member: id,
-            bugs: self.bugs,
-        };
-        // Without injected damage, a repair would hide a bug.
-        let Storage { wal_disk, damage, .. } = &self.nodes[&id].storage;
-        let auto_repair = damage.was_wal_damaged || damage.is_store_suspect;
-        let options = BootOptions { wal, store: self.store_options(id), auto_repair };
-
-        boot::open(found, backend, wal_disk.clone(), &options, &mut self.rng).map_err(|error| {
-            match error {
-                boot::BootError::Wal(WalError::Damaged(_)) | boot::BootError::Gap(_)
-                    if auto_repair =>
-                {
-                    BootError::Unrepairable
-                }
-                boot::BootError::Wal(error) => error.into(),
-                boot::BootError::Gap(gap) => BootError::Fatal(gap.to_string()),
+    fn classify(&self, id: NodeId, error: LoadError) -> BootError {
+        let damage = &self.nodes[&id].storage.damage;
+        let is_damaged = damage.was_wal_damaged || damage.may_fail_checks();
+        match error {
+            LoadError::Wal(WalBootError::Wal(WalError::Damaged(_)) | WalBootError::Gap(_))
+                if is_damaged =>
+            {
+                BootError::Unrepairable
             }
-        })
+            LoadError::Wal(WalBootError::Wal(error)) => error.into(),
+            LoadError::Wal(WalBootError::Gap(gap)) => BootError::Fatal(gap.to_string()),
+            LoadError::Store(error) => error.into(),
+        }
     }
 
     fn on_storage_opened(
         &mut self,
         id: NodeId,
         opened: &OpenedStorage<SimDisk>,
-    ) -> Result<(), WalError> {
+    ) -> Result<(), BootError> {
         let Recovered { warning, damage, loss, .. } = &opened.recovered;
         // The WAL returns a warning if it has dropped a partly written batch.
         self.stats.torn_wal_batches += u64::from(warning.is_some());
@@ -163,17 +200,23 @@ impl Simulation {
         self.stats.outdated_stores += u64::from(opened.is_store_outdated);
 
         let storage = &mut self.node_mut(id).storage;
+        if opened.is_store_outdated
+            && !storage.damage.was_wal_damaged
+            && storage.damage.injections == 0
+        {
+            return Err(BootError::Fatal("the WAL begins after the store's last entry".into()));
+        }
         storage.damage.is_store_suspect |= opened.is_store_outdated;
         storage.damage.is_store_lost |= opened.is_store_outdated;
         // Damage to the store can also leave a gap before the WAL.
         let has_gap =
-            matches!(loss, Some(WalDamage::Gap { .. })) && storage.damage.is_store_suspect;
+            matches!(loss, Some(WalDamage::Gap { .. })) && storage.damage.may_fail_checks();
         storage.damage.was_wal_damaged |= has_gap;
         if storage.damage.was_wal_damaged {
             // Even covered damage can destroy a marker.
             storage.commit_markers = CommitMarkerChecker::default();
         } else if let Some(damage) = loss.as_ref().or(damage.as_ref()) {
-            return Err(damage.clone().into());
+            return Err(BootError::Fatal(damage.to_string()));
         }
 
         if loss.is_some() {
@@ -206,7 +249,7 @@ impl From<WalError> for BootError {
 impl From<StoreError> for BootError {
     fn from(error: StoreError) -> BootError {
         match error {
-            StoreError::Full { .. } => BootError::Transient,
+            StoreError::Full { .. } | StoreError::Io { .. } => BootError::Transient,
             error => BootError::Fatal(error.to_string()),
         }
     }

@@ -31,6 +31,11 @@ pub struct StoreContents {
 }
 
 impl StoreContents {
+    /// Ignores the history, which a salvage may give up.
+    pub fn has_same_data(&self, other: &StoreContents) -> bool {
+        (self.revision, &self.keys, &self.leases) == (other.revision, &other.keys, &other.leases)
+    }
+
     /// `include_lease_keys` selects whether the keys that are attached to each lease are read.
     /// The caller turns it off if a store has applied only a part of a command, because that part
     /// may already have attached or detached keys.

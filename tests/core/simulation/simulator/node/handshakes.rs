@@ -11,8 +11,9 @@
 //! a real server, which keeps the memories and sends them.
 
 use solder_base::types::{NodeId, ProcessStart};
+use solder_peer::PeerEvent;
 use solder_raft::PeerMemory;
-use solder_replica::{Event, PeerMessage};
+use solder_replica::PeerMessage;
 
 use super::NodeProcess;
 use crate::simulator::queue::SimEvent;
@@ -43,9 +44,8 @@ impl Simulation {
     /// Delivers a scheduled handshake, or retries later if the nodes cannot connect yet.
     pub fn try_handshake(&mut self, handshake: Handshake) -> SimResult {
         let Handshake { from, from_incarnation, to, to_incarnation } = handshake;
-        if !self.is_still_running(from, from_incarnation)
-            || !self.is_still_running(to, to_incarnation)
-        {
+        let is_up = |id, incarnation| self.has_process(id, incarnation) && self.is_running(id);
+        if !is_up(from, from_incarnation) || !is_up(to, to_incarnation) {
             return Ok(());
         }
 
@@ -58,7 +58,7 @@ impl Simulation {
     }
 
     /// Delivers the sender's history, if it is new to the receiver.
-    pub fn deliver_history(&mut self, from: NodeId, to: NodeId) -> SimResult {
+    fn deliver_history(&mut self, from: NodeId, to: NodeId) -> SimResult {
         if !self.receives_histories(to) || !self.is_running(from) || !self.is_running(to) {
             return Ok(());
         }
@@ -70,7 +70,7 @@ impl Simulation {
             return Ok(());
         }
         sender.sent_histories.insert(connection, report.clone());
-        self.step_replica(to, Event::History { by: from, report })
+        self.send_peer_event(to, PeerEvent::History { by: from, report })
     }
 
     /// Histories also depose old leaders and restrict votes, which would hide other bugs. Unless a
@@ -94,8 +94,14 @@ impl Simulation {
         Ok(())
     }
 
-    /// Immediately delivers any handshakes that are outstanding between two nodes. The simulated
-    /// network has no connections, so it calls this before it delivers each message.
+    /// On a real connection, the handshakes and the sender's history precede all messages. The
+    /// simulator has no connections, so it calls this before each message.
+    pub fn open_connection(&mut self, from: NodeId, to: NodeId) -> SimResult {
+        self.exchange_handshakes(from, to)?;
+        self.deliver_history(from, to)
+    }
+
+    /// Immediately delivers any handshakes that are outstanding between two nodes.
     pub fn exchange_handshakes(&mut self, a: NodeId, b: NodeId) -> SimResult {
         for (from, to) in [(a, b), (b, a)] {
             if self.config.network.handshakes && self.is_running(from) && self.is_running(to) {
@@ -122,7 +128,7 @@ impl Simulation {
         let Some(memory) = self.process_mut(from).next_handshake(to, receiver_start) else {
             return Ok(());
         };
-        self.step_replica(to, Event::Handshake { by: from, memory })
+        self.send_peer_event(to, PeerEvent::MemoryReport { by: from, memory })
     }
 
     /// Makes a node and its peers send their handshakes again, as on new connections.
@@ -168,7 +174,7 @@ impl NodeProcess {
     /// is due when either node has restarted, after `repeat_handshakes`, and when one of the two
     /// flags below has changed.
     fn next_handshake(&mut self, peer: NodeId, peer_start: ProcessStart) -> Option<PeerMemory> {
-        let raft = self.replica.node();
+        let raft = self.engine.raft();
         let memory = self.peer_memories.entry(peer).or_default();
         let previous = *memory;
 

@@ -5,42 +5,36 @@
 //! increase the node's `incarnation`, which cancels the events that were scheduled for its previous
 //! process.
 
-use solder_base::types::{Membership, NodeId, StartHistory};
-use test_support::checkers::commit_marker::CommitMarkerChecker;
-use test_support::sim_disk::SimDisk;
+use solder_base::types::{Membership, NodeId};
+use solder_engine::Control;
 
 use super::boot::BootError;
-use super::{NodeProcess, SimNode, Storage, Task};
+use super::{NodeProcess, SimNode, Storage};
 use crate::simulator::database::Database;
-use crate::simulator::faults::InjectedDamage;
-use crate::simulator::fork_checks::LogModel;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::workload::Probe;
-use crate::simulator::{MILLI, SECOND, SimResult, trace};
+use crate::simulator::{SECOND, SimResult, trace};
 
 impl Simulation {
     /// Adds a node with an empty disk, without starting it.
     pub fn add_node(&mut self, id: NodeId, initial_membership: Membership) {
-        let use_lmdb = self.config.store.use_lmdb;
+        let database = if self.config.store.use_lmdb {
+            Database::lmdb()
+        } else {
+            Database::in_memory(self.config.map_bytes_of(id))
+        };
         let node = SimNode {
             id,
             initial_membership,
-            storage: Storage {
-                wal_disk: SimDisk::new(),
-                database: if use_lmdb { Database::lmdb() } else { Database::in_memory() },
-                damage: InjectedDamage::default(),
-                log_model: LogModel::default(),
-                starts: StartHistory::default(),
-                commit_markers: CommitMarkerChecker::default(),
-            },
+            storage: Storage::new(database),
             process: None,
             incarnation: 0,
             clock_slowdown_percent: self.rng.u64(..=self.config.clock_slowdown_percent_max),
-            timeouts: self.timeouts,
             ticks: 0,
             paused_until: 0,
             slow_disk_until: 0,
+            hung_disk_until: 0,
             disk_full_since: None,
             is_disk_lost: false,
             was_rolled_back: false,
@@ -58,7 +52,7 @@ impl Simulation {
 
     /// Starts a node, unless it is already running or has lost its disk.
     pub fn start_node(&mut self, id: NodeId) -> SimResult {
-        if self.is_running(id) || self.nodes[&id].is_disk_lost {
+        if self.nodes[&id].process.is_some() || self.nodes[&id].is_disk_lost {
             return Ok(());
         }
         let process = match self.boot(id) {
@@ -67,6 +61,7 @@ impl Simulation {
             Err(BootError::Transient) => {
                 let node = self.nodes.get_mut(&id).unwrap();
                 node.storage.wal_disk.crash(&mut self.rng);
+                node.storage.set_read_only(false);
                 self.schedule(SECOND, SimEvent::StartNode(id));
                 return Ok(());
             }
@@ -82,10 +77,9 @@ impl Simulation {
         self.check_recovered_state(id, &process)?;
         self.node_mut(id).process = Some(process);
 
-        // The random offset keeps the nodes from ticking in step.
-        let first_tick = self.rng.u64(..self.nodes[&id].tick_interval());
-        self.schedule_task(id, first_tick, Task::Tick);
-        self.schedule_task(id, first_tick, Task::StartFlush);
+        self.check_conflict_is_remembered(id)?;
+        self.control(id, Control::CanSendCaKey(id.0.is_multiple_of(2)));
+        self.wake_store_thread(id, self.now);
         self.connect_to_peers(id);
         if self.config.injects_damage() {
             self.schedule_scan(id);
@@ -95,7 +89,7 @@ impl Simulation {
 
     fn check_recovered_state(&mut self, id: NodeId, process: &NodeProcess) -> SimResult {
         // The store must contain only committed entries.
-        let mut applied = process.store.applied().index;
+        let mut applied = process.store().applied().index;
         if process.raft().is_catching_up() && applied <= self.checkers.highest_commit {
             // An unreadable store starts at a commit marker, which no store may have reached.
             applied = applied.min(self.checkers.raft_safety.commit_index());
@@ -118,40 +112,39 @@ impl Simulation {
     /// Cuts a node's power. Its memory is lost, and unsynced writes may be lost or torn.
     pub fn crash_node(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).unwrap();
-        let Some(process) = node.process.take() else { return };
+        let Some(mut process) = node.process.take() else { return };
         trace::log(self.now, || format!("{id} crashes"));
 
         let stats = &mut self.stats;
         stats.crashes += 1;
         stats.crashes_during_repair += u64::from(process.is_under_repair());
-        stats.crashes_during_wal_write += u64::from(process.wal_thread.is_syncing());
-        stats.crashes_during_partial_apply += u64::from(process.store.partly_applied().is_some());
+        stats.crashes_during_wal_write += u64::from(process.wal_thread.writing_since().is_some());
+        stats.crashes_during_partial_apply += u64::from(process.store().partly_applied().is_some());
         stats.crashes_during_snapshot += u64::from(process.is_receiving_snapshot());
 
         // If the store has started a flush to its database, a part of it may still be written.
         let is_flush_partly_written = self.rng.bool();
         if is_flush_partly_written {
-            process.flush_thread.write_partially(&node.storage.database, &mut self.rng);
+            process.flush_partially(&node.storage.database, &mut self.rng);
         }
         drop(process);
         node.incarnation += 1;
         node.storage.wal_disk.crash(&mut self.rng);
+        node.storage.set_read_only(false);
+        node.hung_disk_until = 0;
 
         // On real connections, no message arrives without its sender's history.
         if self.config.may_fork() {
             self.queue.drop_messages(id);
         }
 
-        // The node will never respond to these requests, so they must not count as stuck.
-        self.workload.pending.retain(|_, request| request.node != id);
         self.notify_peers_of_disconnect(id);
     }
 
-    /// After an I/O error, a real server exits and its service manager restarts it.
-    pub(super) fn restart_after_io_error(&mut self, id: NodeId) {
+    /// An operator reboots the board, which also ends its disk's failure.
+    pub fn restart(&mut self, id: NodeId) -> SimResult {
         self.crash_node(id);
-        let downtime = self.rng.u64(10 * MILLI..2 * SECOND);
-        self.schedule(downtime, SimEvent::StartNode(id));
+        self.start_node(id)
     }
 
     /// Crashes a node and replaces its storage with a backup. Its messages in flight are lost.
@@ -164,15 +157,5 @@ impl Simulation {
         let node = self.node_mut(id);
         node.storage = backup;
         node.was_rolled_back = true;
-    }
-
-    /// Makes a node use the cluster's newest timeouts.
-    pub fn update_timeouts(&mut self, id: NodeId) {
-        self.node_mut(id).timeouts = self.timeouts;
-        if self.is_running(id) {
-            let options = self.replica_options(id);
-            self.process_mut(id).replica.set_timeouts(&options);
-            self.stats.timeout_updates += 1;
-        }
     }
 }

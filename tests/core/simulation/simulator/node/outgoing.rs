@@ -53,7 +53,7 @@ impl Simulation {
 
 impl NodeProcess {
     fn is_out_of_space(&self) -> bool {
-        !self.wal_thread.has_space || !self.store_thread.accepts_entries
+        !self.engine.status().has_disk_space()
     }
 
     /// Checks that the vote or the entries that a message confirms are already on disk.

@@ -1,90 +1,116 @@
-//! Simulates the thread that writes a node's write-ahead log (WAL), with Solder's real WAL code on
-//! a simulated disk. Each step is a `Task` that the cluster simulator schedules in virtual time.
+//! Stands in for the WAL thread: calls Solder's `WalWorker`, which writes to a simulated disk.
 //!
-//! 1. The node's replica (its Raft core) queues appends. The thread writes them as one batch.
+//! 1. The worker writes all jobs that have arrived as one batch.
 //! 2. The sync takes a random time. A crash during that time can lose or tear the batch.
-//! 3. The thread tells the checkers what is on disk, and sends `Event::Persisted` to the replica.
-//!
-//! While the disk is full, the thread keeps the appends and retries periodically.
+//! 3. After the sync, the thread tells the checkers what is on disk.
 
 use std::mem;
 
 use solder_base::types::NodeId;
-use solder_raft::WriteTicket;
-use solder_replica::{Append, Event};
-use solder_wal::{Record, Wal, WalError};
+use solder_engine::storage::wal_worker::{SegmentFiller, WalJob, WalWorker};
+use solder_wal::{PendingSegment, Record};
 use test_support::checkers::CheckResult;
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;
 
 use super::Task;
 use crate::simulator::simulation::Simulation;
-use crate::simulator::{MILLI, Micros, SimResult};
+use crate::simulator::{Micros, SimResult};
 
-/// How often the thread checks whether a full disk has space again.
-const RETRY_INTERVAL: Micros = 300 * MILLI;
+/// The replica must limit how many appends it queues, however long the disk stalls. This bound
+/// belongs to the test, and only detects a queue that keeps growing.
+const QUEUED_APPENDS_MAX: usize = 1024;
 
 pub struct WalThread {
-    pub wal: Wal<SimDisk>,
-    /// The appends that the replica has requested, and that are not written yet.
-    pub queue: Vec<Append>,
-    /// The batch that has been written, but not synced yet.
-    unsynced: Option<Batch>,
-    /// Whether the WAL's disk has free space. This is the last value reported to the replica.
-    pub has_space: bool,
+    worker: WalWorker<SimDisk>,
+    mailbox: Vec<WalJob>,
+    /// When the pending `Task::WriteWal` runs.
+    pub wake_at: Option<Micros>,
+    /// The records that are written but not synced, and the time of their write.
+    unsynced: Option<(Vec<Record>, Micros)>,
+    /// The appends since the last sync.
+    queued_appends: usize,
     /// A model of what is synced. Outgoing votes and acknowledgements are checked against it.
     pub durability: DurabilityChecker,
 }
 
-struct Batch {
-    records: Vec<Record>,
-    /// The ticket of the last append. A ticket identifies an append to the replica, which gets it
-    /// back in `Event::Persisted`. Completing it completes all earlier appends.
-    ticket: WriteTicket,
-}
-
 impl WalThread {
-    pub fn new(wal: Wal<SimDisk>, durability: DurabilityChecker) -> WalThread {
-        WalThread { wal, queue: Vec::new(), unsynced: None, has_space: true, durability }
+    pub fn new(worker: WalWorker<SimDisk>, durability: DurabilityChecker) -> WalThread {
+        WalThread {
+            worker,
+            mailbox: Vec::new(),
+            wake_at: None,
+            unsynced: None,
+            queued_appends: 0,
+            durability,
+        }
     }
 
-    pub fn is_syncing(&self) -> bool {
-        self.unsynced.is_some()
+    pub fn writing_since(&self) -> Option<Micros> {
+        self.unsynced.as_ref().map(|(_, since)| *since)
+    }
+
+    fn accept_jobs(&mut self) {
+        for job in mem::take(&mut self.mailbox) {
+            self.worker.accept(job);
+        }
+    }
+}
+
+/// A simulated disk allocates its segments immediately.
+struct NoFiller;
+
+impl SegmentFiller for NoFiller {
+    fn start(&mut self, _: PendingSegment) {
+        unreachable!("a simulated disk allocates nothing later");
+    }
+
+    fn is_done(&self) -> bool {
+        false
+    }
+
+    fn finish(&mut self) -> Option<bool> {
+        None
     }
 }
 
 impl Simulation {
-    /// Writes the queued appends, unless a sync is in progress.
-    pub(super) fn wake_wal_thread(&mut self, id: NodeId) -> SimResult {
-        let process = self.process_mut(id);
-        let thread = &mut process.wal_thread;
-        if thread.is_syncing() || thread.queue.is_empty() {
+    pub(super) fn send_wal_job(&mut self, id: NodeId, job: WalJob) -> SimResult {
+        let thread = &mut self.process_mut(id).wal_thread;
+        thread.queued_appends += usize::from(matches!(job, WalJob::Append(_)));
+        if thread.queued_appends > QUEUED_APPENDS_MAX {
+            return Err(format!("{id} keeps queueing appends for its WAL"));
+        }
+
+        thread.mailbox.push(job);
+        self.wake_wal_thread(id, self.now);
+        Ok(())
+    }
+
+    /// A thread that is syncing takes its jobs afterwards.
+    fn wake_wal_thread(&mut self, id: NodeId, at: Micros) {
+        if self.process(id).wal_thread.unsynced.is_none() {
+            self.wake_by(id, at, Task::WriteWal, |process| &mut process.wal_thread.wake_at);
+        }
+    }
+
+    pub(super) fn write_wal(&mut self, id: NodeId) -> SimResult {
+        let now = self.now;
+        let thread = &mut self.process_mut(id).wal_thread;
+        if thread.worker.has_failed() {
             return Ok(());
         }
 
-        let appends = mem::take(&mut thread.queue);
-        let batch = build_batch(&appends);
-        // There is nothing to sync, but the replica still waits for the ticket.
-        if batch.records.is_empty() {
-            self.send_completion(id, Event::Persisted(batch.ticket));
-            return Ok(());
+        thread.accept_jobs();
+        let records = thread.worker.write(&mut NoFiller);
+        let needs_sync = !records.is_empty();
+        thread.unsynced = Some((records, now));
+        if !needs_sync {
+            return self.finish_wal_turn(id);
         }
 
-        match thread.wal.write(&batch.records, process.replica.node().membership()) {
-            Ok(()) => {
-                thread.unsynced = Some(batch);
-                let latency = self.random_sync_latency(id);
-                self.schedule_task(id, latency, Task::FinishWalSync);
-            }
-            Err(WalError::Full { .. }) => {
-                // Keep the appends for `retry_wal_write`, which `report_wal_space` schedules.
-                thread.queue = appends;
-                let has_space = false;
-                self.report_wal_space(id, has_space)?;
-            }
-            Err(WalError::Io { .. }) => self.restart_after_io_error(id),
-            Err(error) => return Err(format!("{id} cannot write its WAL: {error}")),
-        }
+        let latency = self.random_sync_latency(id);
+        self.schedule_task(id, latency, Task::SyncWal);
         Ok(())
     }
 
@@ -96,20 +122,35 @@ impl Simulation {
         if is_slow { latency * 10 + self.rng.u64(..disk.stall_max) } else { latency }
     }
 
-    pub(super) fn finish_wal_sync(&mut self, id: NodeId) -> SimResult {
-        let thread = &mut self.process_mut(id).wal_thread;
-        let batch = thread.unsynced.take().expect("a sync is in progress");
-        if thread.wal.sync().is_err() {
-            self.restart_after_io_error(id);
+    pub(super) fn sync_wal(&mut self, id: NodeId) -> SimResult {
+        if self.retry_if_hung(id, Task::SyncWal) {
             return Ok(());
         }
-        // The WAL keeps a spare segment file. If it cannot allocate that file, the disk is full.
-        let has_space = thread.wal.ensure_spare().is_ok();
+        self.process_mut(id).wal_thread.queued_appends = 0;
+        self.finish_wal_turn(id)
+    }
 
-        self.record_synced(id, batch.records).map_err(|violation| format!("{id} {violation}"))?;
-        self.send_completion(id, Event::Persisted(batch.ticket));
-        self.wake_wal_thread(id)?;
-        self.report_wal_space(id, has_space)
+    fn finish_wal_turn(&mut self, id: NodeId) -> SimResult {
+        let thread = &mut self.process_mut(id).wal_thread;
+        let (records, _) = thread.unsynced.take().expect("the worker has written");
+        thread.worker.sync();
+        if !thread.worker.has_failed() {
+            self.record_synced(id, records).map_err(|violation| format!("{id} {violation}"))?;
+        }
+
+        let thread = &mut self.process_mut(id).wal_thread;
+        thread.accept_jobs();
+        thread.worker.maintain(&mut NoFiller);
+
+        let (is_ready, deadline) = (thread.worker.is_ready(), thread.worker.deadline());
+        if is_ready {
+            // Group commit waits for more entries, unless they arrive earlier.
+            let delay = thread.worker.batch_delay().unwrap_or_default();
+            self.wake_wal_thread(id, self.now + delay.as_micros() as u64);
+        } else if let Some(deadline) = deadline {
+            self.wake_wal_thread(id, self.nodes[&id].true_time(deadline));
+        }
+        self.collect_reports(id)
     }
 
     /// Tells the node's checkers that these records are durable.
@@ -131,49 +172,12 @@ impl Simulation {
         Ok(())
     }
 
-    /// Runs periodically while the disk is full. The write may end in an I/O error, which crashes
-    /// the node, so the process can be gone afterwards.
-    pub(super) fn retry_wal_write(&mut self, id: NodeId) -> SimResult {
-        self.wake_wal_thread(id)?;
-        let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };
-
-        let thread = &mut process.wal_thread;
-        // A successful write reports free space when its sync finishes. With nothing to write, try
-        // to allocate the spare segment file instead.
-        let is_idle = !thread.is_syncing() && thread.queue.is_empty();
-        let has_space = thread.has_space || (is_idle && thread.wal.ensure_spare().is_ok());
-        if !has_space {
-            self.schedule_task(id, RETRY_INTERVAL, Task::RetryWalWrite);
+    /// Returns true, and repeats the task later, while `Fault::HungDisk` lasts.
+    pub(super) fn retry_if_hung(&mut self, id: NodeId, task: Task) -> bool {
+        let remaining = self.nodes[&id].hung_disk_until.saturating_sub(self.now);
+        if remaining > 0 {
+            self.schedule_task(id, remaining, task);
         }
-        self.report_wal_space(id, has_space)
+        remaining > 0
     }
-
-    /// Notifies the replica if the WAL has run out of space, or has space again.
-    fn report_wal_space(&mut self, id: NodeId, has_space: bool) -> SimResult {
-        let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };
-        if process.wal_thread.has_space == has_space {
-            return Ok(());
-        }
-
-        process.wal_thread.has_space = has_space;
-        if !has_space {
-            self.schedule_task(id, RETRY_INTERVAL, Task::RetryWalWrite);
-        }
-        self.step_replica(id, Event::WalSpace(has_space))
-    }
-}
-
-/// Merges appends into one batch. The batch ends with the newest commit marker, a record which says
-/// that the entries up to some index are committed.
-fn build_batch(appends: &[Append]) -> Batch {
-    let mut records = Vec::new();
-    for append in appends {
-        records.extend(append.hard_state.map(Record::HardState));
-        records.extend(append.log_start.map(Record::LogStart));
-        records.extend(append.entries.iter().cloned().map(Record::Entry));
-    }
-
-    let newest_commit_marker = appends.iter().rev().find_map(|append| append.committed);
-    records.extend(newest_commit_marker.map(Record::Committed));
-    Batch { records, ticket: appends.last().expect("the batch is not empty").ticket }
 }

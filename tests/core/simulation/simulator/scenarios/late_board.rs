@@ -90,7 +90,7 @@ fn cut_power(sim: &mut Simulation, backup: &mut Backup) -> Option<Stage> {
     sim.network.heal();
     sim.stats.late_boots += 1;
 
-    let wait = u64::from(sim.config.power_cut_ticks).max(100) * sim.timeouts.tick;
+    let wait = u64::from(sim.config.power_cut_ticks).max(100) * sim.config.timeouts.tick;
     let straggler = backup.lagging.first().copied().filter(|_| sim.rng.one_in(4));
     for &id in &nodes {
         let delay = if Some(id) == straggler { 2 * wait } else { sim.rng.u64(..wait * 3 / 4) };

@@ -17,7 +17,6 @@
 //! writes.
 
 use solder_base::types::NodeId;
-use solder_replica::Event;
 
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
@@ -57,7 +56,7 @@ impl Stage {
             // The leader has just ticked, and so it has just sent heartbeats.
             Stage::AwaitingTick { ticks: ticks_before } if ticks > ticks_before => {
                 // Without a pending read, wait for the next tick.
-                if sim.workload.has_pending_read(SLOW_NODE) {
+                if sim.process(SLOW_NODE).waiters.iter().any(|it| it.is_linearizable_read) {
                     pause_leader(sim);
                     Stage::Paused
                 } else {
@@ -73,15 +72,13 @@ impl Stage {
 
 fn request_transfer(sim: &mut Simulation) -> SimResult<Option<Stage>> {
     let Some(leader) = sim.leader() else { return Ok(None) };
-    // The simulator requires a response to this request, but ignores its result.
-    let request = sim.register_unchecked_request(leader);
-    sim.step_replica(leader, Event::TransferLeader { request, to: Some(SLOW_NODE) })?;
+    sim.request_transfer(leader, Some(SLOW_NODE))?;
     Ok(Some(Stage::TransferRequested))
 }
 
 fn pause_leader(sim: &mut Simulation) {
     // The pause ends just before the next tick, which would send new heartbeats.
-    let duration = sim.nodes[&SLOW_NODE].tick_interval() - 3 * MILLI;
+    let duration = sim.tick_interval(SLOW_NODE) - 3 * MILLI;
     sim.pause_node(SLOW_NODE, duration);
 
     // `PeerLost` falsely tells the followers that the leader's process has ended. The first of them

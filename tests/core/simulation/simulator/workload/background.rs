@@ -10,9 +10,11 @@ use solder_base::types::{
     Bytes, Command, DeleteRangeRequest, KeyRange, LeaseId, NodeId, PutRequest, RangeRequest, TxnOp,
     TxnRequest,
 };
-use solder_replica::Event;
+use solder_engine::Request;
+use solder_mvcc::lease::Renewal;
 
 use crate::simulator::SimResult;
+use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::Simulation;
 
 impl Simulation {
@@ -20,9 +22,25 @@ impl Simulation {
         if !self.is_running(node) {
             return Ok(());
         }
+        if self.rng.one_in(8) {
+            return self.renew_lease(node);
+        }
         let command = random_command(&mut self.rng);
-        let request = self.register_unchecked_request(node);
-        self.step_replica(node, Event::Propose { request, data: command.encode() })
+        self.propose(node, command, |_, _| Ok(()))
+    }
+
+    fn renew_lease(&mut self, node: NodeId) -> SimResult {
+        let lease = LeaseId(self.rng.i64(1..5));
+        let now = self.set_clock(node);
+        let engine = &mut self.process_mut(node).engine;
+        let uptime = engine.uptime(now);
+
+        match engine.lessor().keep_alive(lease, uptime) {
+            Renewal::NeedsCheckpoint(_, command) => {
+                self.request(node, |slot| Request::Lease(command, slot), |_, _| Ok(()))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -36,7 +54,7 @@ fn random_command(rng: &mut Rng) -> Command {
     let value = Bytes::from(vec![b'v'; rng.usize(..value_bytes_max)]);
 
     match rng.u32(..6) {
-        0 => Command::LeaseGrant { id: lease, ttl_s: 60 },
+        0 => Command::LeaseGrant { id: lease, ttl_s: rng.pick(&[2, 5, 60]) },
         // `only_in: None` lets the command take effect in any term.
         1 => Command::LeaseRevoke { id: lease, only_in: None },
         2 | 3 => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),

@@ -9,7 +9,7 @@
 use solder_base::types::{Bytes, Revision};
 use test_support::checkers::history::{CallId, Op, ReadAt, Response};
 
-use super::{Request, Sender};
+use super::Request;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::{Phase, Simulation};
@@ -68,11 +68,11 @@ impl Simulation {
 
         let timeout = self.config.workload.client_timeout;
         self.schedule(timeout, SimEvent::WakeClient { client, after_call: calls });
-        let request = Request { node, sender: Sender::Client(ClientCall { client, id }), op };
+        let request = Request { node, call: ClientCall { client, id }, op };
         self.send_over_client_link(SimEvent::Request(Box::new(request)));
 
         // This extra write uses other keys, and is not recorded in the history.
-        if self.rng.one_in(4) {
+        if self.rng.one_in(4) && !self.is_paused(node) {
             self.send_background_write(node)?;
         }
         Ok(())
@@ -157,7 +157,9 @@ impl Simulation {
     fn random_recent_revision(&mut self) -> Revision {
         let Revision(last) = match self.leader() {
             // Forks have no common event log.
-            Some(leader) if self.config.may_fork() => return self.process(leader).store.revision(),
+            Some(leader) if self.config.may_fork() => {
+                return self.process(leader).store().revision();
+            }
             _ => self.checkers.event_log.last_revision(),
         };
         Revision(self.rng.i64((last - 30).max(1)..=last))

@@ -5,19 +5,15 @@
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
-    OpOutcome, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnRequest,
+    OpOutcome, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnOutcome, TxnRequest,
 };
 use solder_mvcc::store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store};
-use solder_replica::RequestResult;
 use test_support::checkers::event_log;
 use test_support::checkers::history::{KeyValue, Op, ReadAt, Response};
 
-use crate::simulator::SimResult;
-
-/// Returns the command to propose, or `None` if the operation is a read.
-pub fn to_command(op: &Op) -> Option<Command> {
-    let command = match op.clone() {
-        Op::Get { .. } => return None,
+pub fn to_command(op: &Op) -> Command {
+    match op.clone() {
+        Op::Get { .. } => panic!("a read has no command"),
         Op::Put { key, value } => Command::Put(PutRequest { key, value, ..PutRequest::default() }),
         Op::Delete { key } => Command::DeleteRange(DeleteRangeRequest {
             range: KeyRange::single(key),
@@ -25,8 +21,7 @@ pub fn to_command(op: &Op) -> Option<Command> {
         }),
         Op::Cas { key, expected, value } => compare_and_swap(key, expected, value),
         Op::Compact { revision } => Command::Compact { revision },
-    };
-    Some(command)
+    }
 }
 
 /// Puts the value if the key has the expected mod revision, and reads the key otherwise.
@@ -43,54 +38,33 @@ fn compare_and_swap(key: Bytes, expected: Revision, value: Bytes) -> Command {
     })
 }
 
-/// Returns the response for the client, or `None` if the client does not learn the result.
-pub fn to_response(store: &Store, op: &Op, result: RequestResult) -> SimResult<Option<Response>> {
-    match result {
-        RequestResult::Refused(_) => Ok(Some(Response::Rejected)),
-        RequestResult::Unknown(_) => Ok(None),
-        RequestResult::Applied(outcome) => outcome_to_response(store, op, outcome),
-        // Raft has confirmed that the store is up to date, so a read is now linearizable.
-        RequestResult::ReadAt(_) => match op {
-            Op::Get { key, at, .. } => read_key(store, key, *at),
-            _ => Err(format!("{op:?} got the result of a read")),
-        },
-        RequestResult::Accepted => Err(format!("{op:?} got the result of an operator's request")),
-    }
+/// Returns `None` if the outcome is unknown. After any other error, the API tells the client that
+/// its request has had no effect.
+pub fn from_error(error: &Error) -> Option<Response> {
+    (!matches!(error, Error::Timeout | Error::LeaderChanged)).then_some(Response::Rejected)
 }
 
-fn outcome_to_response(store: &Store, op: &Op, outcome: Outcome) -> SimResult<Option<Response>> {
-    let response = match outcome {
-        Outcome::Rejected(_) => Response::Rejected,
-        Outcome::Put(put) => Response::Put { revision: put.revision },
-        Outcome::Delete(delete) => {
+pub fn from_outcome(outcome: &Outcome) -> Response {
+    match *outcome {
+        Outcome::Put(ref put) => Response::Put { revision: put.revision },
+        Outcome::Delete(ref delete) => {
             Response::Delete { revision: delete.revision, deleted: delete.deleted > 0 }
         }
         Outcome::Compacted { revision } => Response::Compact { revision },
-        Outcome::Txn(txn) => match txn.parts.as_slice() {
-            [OpOutcome::Put(_)] if txn.succeeded => {
-                Response::CasSucceeded { revision: txn.revision }
-            }
-            [OpOutcome::Range { range, .. }] if !txn.succeeded => {
-                // Since the transaction was applied, a snapshot or a compaction may have removed
-                // the version that it read.
-                if is_receiving_snapshot(store) {
-                    return Ok(None);
-                }
-                let Ok(kv) = read_first(store, range.clone()) else { return Ok(None) };
-                Response::CasFailed { revision: txn.revision, kv }
-            }
-            _ => return Err(format!("{op:?} has the unexpected outcome {txn:?}")),
-        },
-        outcome => return Err(format!("{op:?} has the unexpected outcome {outcome:?}")),
-    };
-    Ok(Some(response))
+        _ => panic!("a client's write has the outcome {outcome:?}"),
+    }
 }
 
-/// Reads a key from the local store. Returns `None` while the store is receiving a snapshot.
-pub fn read_key(store: &Store, key: &Bytes, at: ReadAt) -> SimResult<Option<Response>> {
-    if is_receiving_snapshot(store) {
-        return Ok(None);
+/// Returns what a compare-and-swap has read, if it has failed.
+pub fn failed_swap_read(txn: &TxnOutcome) -> Option<RangeAt> {
+    match txn.parts.as_slice() {
+        [OpOutcome::Put(_)] if txn.succeeded => None,
+        [OpOutcome::Range { range, .. }] if !txn.succeeded => Some(range.clone()),
+        _ => panic!("a compare-and-swap has the outcome {txn:?}"),
     }
+}
+
+pub fn read_key(store: &Store, key: &Bytes, at: ReadAt) -> Result<Response, ReadError> {
     let revision = match at {
         // As in etcd, revision 0 requests the latest revision.
         ReadAt::Latest => Revision(0),
@@ -99,24 +73,16 @@ pub fn read_key(store: &Store, key: &Bytes, at: ReadAt) -> SimResult<Option<Resp
     let request =
         RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() };
 
-    let response = match store.range_at(&request) {
+    match store.range_at(&request) {
         Ok(range) => {
-            let kv = read_first(store, range).map_err(|error| format!("a get failed: {error}"))?;
-            Response::Get { revision: store.revision(), kv }
+            Ok(Response::Get { revision: store.revision(), kv: read_first(store, range)? })
         }
-        Err(Error::Compacted(_)) => Response::Compacted,
-        Err(Error::FutureRevision) => Response::Rejected,
-        Err(error) => return Err(format!("a get was rejected: {error}")),
-    };
-    Ok(Some(response))
+        Err(Error::Compacted(_)) => Ok(Response::Compacted),
+        Err(error) => Err(error.into()),
+    }
 }
 
-/// The store's contents are incomplete until the snapshot has arrived in full.
-fn is_receiving_snapshot(store: &Store) -> bool {
-    store.receive_mark().is_some()
-}
-
-fn read_first(store: &Store, range: RangeAt) -> Result<Option<KeyValue>, ReadError> {
+pub fn read_first(store: &Store, range: RangeAt) -> Result<Option<KeyValue>, ReadError> {
     let mut cursor = RangeCursor::new(range);
     let slice = store.range(&mut cursor, SliceLimits { rows: 10, bytes: 10_000 })?;
     let first = slice.rows.iter().next().map(RevRecord::from);

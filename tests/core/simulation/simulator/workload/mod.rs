@@ -1,46 +1,45 @@
 //! Carries requests to the nodes of the simulated cluster, and their results back to the senders.
-//!
-//! A request goes to the node's replica (Solder's Raft core), and is pending until the replica
-//! responds. The submodules decide what is sent:
+//! The submodules decide what is sent:
 //!
 //! | Sender | Requests | How the results are checked |
 //! |---|---|---|
 //! | [`clients`] | Gets, puts, deletes, compare-and-swaps, compactions | Linearizability |
-//! | [`watchers`] | Reads of the change history | Each change arrives once, in order |
+//! | [`watchers`] | Watches | Each change arrives once, in order |
 //! | [`background`] | Leases, range deletes, transactions | All stores must be equal |
+//! | [`tokens`] | Access tokens | A revoked token stays rejected |
+//! | [`operator`] | The status, defragmentation, and the steps that end a quota's alarm | The cluster must recover |
 //! | [`probes`] | One put to each member after the faults have ended | It must be acknowledged |
 
 mod background;
 mod clients;
 mod convert;
+mod operator;
 mod probes;
+mod tokens;
 mod watchers;
 
-use std::collections::BTreeMap;
-
-use solder_base::types::{NodeId, Revision};
-use solder_mvcc::store::Store;
-use solder_replica::{Event, RequestId, RequestResult};
-use test_support::checkers::history::Op;
+use solder_base::types::{Error, NodeId, Outcome, Revision};
+use solder_engine::storage::store_worker::StoreWorker;
+use solder_engine::{self as engine, Applied};
+use test_support::checkers::history::{Op, Response};
 
 pub use self::clients::ClientResponse;
 use self::clients::{Client, ClientCall};
 pub use self::convert::to_logged_event;
+pub use self::operator::conditions;
 pub use self::probes::Probe;
+use self::tokens::Tokens;
 use self::watchers::Watcher;
-use super::node::SimNode;
 use super::queue::SimEvent;
 use super::rng::RngExt;
 use super::simulation::{Phase, Simulation};
-use super::{MILLI, Micros, SimResult};
+use super::{MILLI, Micros, SECOND, SimResult};
 
 pub struct Workload {
     clients: Vec<Client>,
     watchers: Vec<Watcher>,
-    /// The requests that a replica has received, but not responded to.
-    pub pending: BTreeMap<RequestId, PendingRequest>,
-    last_request_id: u64,
-    /// The highest revision that any client has asked to compact, or -1 before the first request. A
+    tokens: Tokens,
+    /// The highest revision that anyone has asked to compact, or -1 before the first request. A
     /// watcher must never be told of a higher compaction.
     highest_compaction: Revision,
     /// When a client last got a response to a put. It is used for `Stats::longest_write_gap`.
@@ -52,49 +51,33 @@ impl Workload {
         Workload {
             clients: Vec::new(),
             watchers: Vec::new(),
-            pending: BTreeMap::new(),
-            last_request_id: 0,
+            tokens: Tokens::default(),
             highest_compaction: Revision(-1),
             last_put_acked_at: 0,
         }
     }
-
-    pub fn has_pending_read(&self, node: NodeId) -> bool {
-        self.pending
-            .values()
-            .any(|request| request.node == node && matches!(request.op, Some(Op::Get { .. })))
-    }
 }
 
-/// A request on its way to a node.
+/// A client's request on its way to a node.
 pub struct Request {
     pub node: NodeId,
-    sender: Sender,
+    call: ClientCall,
     op: Op,
 }
 
-pub struct PendingRequest {
-    pub node: NodeId,
-    /// The node's own tick count, because its clock may be slow or paused. At the end of a run, no
-    /// request may have been pending for longer than the request timeout.
-    pub received_at_tick: u64,
-    sender: Sender,
-    /// `None` for an unchecked request.
-    op: Option<Op>,
-}
-
-#[derive(Clone, Copy)]
-enum Sender {
-    Client(ClientCall),
-    Probe,
-    /// A membership change, a leader transfer or a background write. The response is ignored.
-    Unchecked,
+/// What a node's store may have been through when a request began.
+#[derive(Clone, Copy, PartialEq)]
+struct Trust {
+    is_tainted: bool,
+    injections: u64,
 }
 
 impl Simulation {
     pub fn start_workload(&mut self) {
         self.start_clients();
         self.start_watchers();
+        self.schedule(SECOND, SimEvent::WakeOperator);
+        self.schedule(SECOND, SimEvent::UseToken);
     }
 
     /// Delivers a request or a response after a short delay. In the fault phase, it may be lost.
@@ -107,77 +90,84 @@ impl Simulation {
         }
     }
 
+    fn trust(&self, id: NodeId) -> Trust {
+        Trust {
+            is_tainted: self.is_tainted(id),
+            injections: self.nodes[&id].storage.damage.injections,
+        }
+    }
+
+    /// Returns whether a node's store has been right at all times since `trust`.
+    fn is_trusted_since(&self, id: NodeId, trust: Trust) -> bool {
+        !trust.is_tainted && self.trust(id) == trust
+    }
+
     pub fn receive_request(&mut self, request: Request) -> SimResult {
-        let Request { node, sender, op } = request;
-        if !self.is_running(node) {
+        let Request { node, call, op } = request;
+        let Some(process) = &self.nodes[&node].process else { return Ok(()) };
+        let has_met_fork = process.has_met_fork;
+        let is_replaying = process.engine.status().storage.replay_progress.is_some();
+
+        let trust = self.trust(node);
+        let respond = move |sim: &mut Simulation, response: Option<Response>| {
+            if !sim.is_trusted_since(node, trust) {
+                sim.stats.responses_withheld += 1;
+            } else if let Some(response) = response {
+                sim.send_response(call, response);
+            }
+            Ok(())
+        };
+
+        let Op::Get { key, at, serializable } = op else { return self.write(node, &op, respond) };
+        if serializable && is_replaying {
             return Ok(());
         }
-
-        // A serializable read goes directly to the local store, without Raft.
-        if let Op::Get { key, at, serializable: true } = &op {
-            if let Sender::Client(call) = sender
-                && let Some(store) = readable_store(&self.nodes[&node])
-                && let Some(response) = convert::read_key(store, key, *at)?
-            {
-                self.send_response(call, response);
+        let kind = if serializable { engine::Request::ReadLocal } else { engine::Request::Read };
+        let read = move |worker: &mut StoreWorker| convert::read_key(worker.store(), &key, at);
+        self.query(node, kind, read, move |sim, result| {
+            if result.is_ok() && has_met_fork && !serializable {
+                return Err(format!("{node} keeps serving reads after it has met another history"));
             }
-            return Ok(());
-        }
-
-        let command = convert::to_command(&op);
-        let request = self.register_request(node, sender, Some(op));
-        match command {
-            Some(command) => {
-                self.step_replica(node, Event::Propose { request, data: command.encode() })
-            }
-            None => self.step_replica(node, Event::Read { request }),
-        }
+            respond(sim, result.map_or_else(|error| convert::from_error(&error), Some))
+        })
     }
 
-    /// Returns the ID for a request whose result does not matter. It must still get a response.
-    pub fn register_unchecked_request(&mut self, node: NodeId) -> RequestId {
-        self.register_request(node, Sender::Unchecked, None)
-    }
-
-    fn register_request(&mut self, node: NodeId, sender: Sender, op: Option<Op>) -> RequestId {
-        self.workload.last_request_id += 1;
-        let id = RequestId(self.workload.last_request_id);
-        let received_at_tick = self.nodes[&node].ticks;
-        self.workload.pending.insert(id, PendingRequest { node, received_at_tick, sender, op });
-        id
-    }
-
-    /// Routes a replica's result to the sender of the request.
-    pub fn complete_request(
+    fn write(
         &mut self,
         node: NodeId,
-        id: RequestId,
-        result: RequestResult,
+        op: &Op,
+        respond: impl FnOnce(&mut Simulation, Option<Response>) -> SimResult + 'static,
     ) -> SimResult {
-        let request = self.workload.pending.remove(&id).expect("a request gets only one response");
-        if matches!(result, RequestResult::Applied(_)) && !self.config.may_fork() {
-            // The request's entry is at or below this index. At the end of the run, every member
-            // must have applied that far.
-            let applied = self.process(node).store.applied().index;
+        self.propose(node, convert::to_command(op), move |sim, result: Result<Applied, Error>| {
+            let applied = match result {
+                Ok(applied) => applied,
+                Err(error) => return respond(sim, convert::from_error(&error)),
+            };
+            sim.on_acknowledged(node)?;
+
+            let Outcome::Txn(txn) = &applied.outcome else {
+                return respond(sim, Some(convert::from_outcome(&applied.outcome)));
+            };
+            let revision = txn.revision;
+            let Some(range) = convert::failed_swap_read(txn) else {
+                return respond(sim, Some(Response::CasSucceeded { revision }));
+            };
+
+            // The outcome pins the history that the transaction has read.
+            let read = move |worker: &mut StoreWorker| convert::read_first(worker.store(), range);
+            sim.query(node, engine::Request::ReadLocal, read, move |sim, kv| {
+                drop(applied);
+                respond(sim, kv.ok().map(|kv| Response::CasFailed { revision, kv }))
+            })
+        })
+    }
+
+    /// The request's entry is at or below the node's applied index. At the end of the run, every
+    /// member must have applied that far.
+    fn on_acknowledged(&mut self, node: NodeId) -> SimResult {
+        if !self.config.may_fork() {
+            let applied = self.process(node).engine.status().storage.applied;
             self.checkers.raft_safety.on_acknowledge(applied)?;
-        }
-
-        // A result may be older than the snapshot that is replacing a suspect store.
-        let is_suspect =
-            self.config.injects_damage() && readable_store(&self.nodes[&node]).is_none();
-        let is_from_store = matches!(result, RequestResult::Applied(_) | RequestResult::ReadAt(_));
-
-        match request.sender {
-            Sender::Client(_) if is_suspect && is_from_store => self.stats.responses_withheld += 1,
-            Sender::Client(call) => {
-                let op = request.op.expect("a client's request has an operation");
-                let store = &self.process(node).store;
-                if let Some(response) = convert::to_response(store, &op, result)? {
-                    self.send_response(call, response);
-                }
-            }
-            Sender::Probe => self.node_mut(node).probe.record_result(&result),
-            Sender::Unchecked => {}
         }
         Ok(())
     }
@@ -191,11 +181,4 @@ impl Simulation {
     fn random_endpoint(&mut self) -> usize {
         self.rng.usize(..64)
     }
-}
-
-/// Returns a node's store, unless the node is down, catching up or suspect (see `damage_checks`).
-pub fn readable_store(node: &SimNode) -> Option<&Store> {
-    let process = node.process.as_ref()?;
-    let is_catching_up = process.raft().is_catching_up() || process.is_receiving_snapshot();
-    (!is_catching_up && !node.storage.damage.is_store_suspect).then_some(&process.store)
 }

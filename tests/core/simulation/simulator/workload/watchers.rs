@@ -1,20 +1,21 @@
-//! Watchers that follow every change to every key, by polling a node's store for its history.
+//! Watchers that follow every change to every key, through the watch hub of a node's engine.
 //!
-//! A watcher reads only a few events at a time, and sometimes switches to another node. Like a real
-//! watch, it delivers only complete revisions. A [`WatchChecker`] verifies that it gets each event
-//! exactly once and in order, unless the event has been compacted.
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! The checker compares each delivery with the event log, the simulator's record of all committed
-//! changes. A revision can have several events: in a `KeyRev`, `main` is the revision, and `sub` is
-//! the position within it.
+//! A watcher takes only a few messages at a time, so it often falls behind, and it sometimes
+//! switches to another node. A [`WatchChecker`] verifies that it gets each event exactly once and in
+//! order, unless the event has been compacted. The checker compares each delivery with the event
+//! log, the simulator's record of all committed changes.
 
-use solder_base::types::{Error, KeyRange, KeyRev};
-use solder_mvcc::store::{ReadError, SliceLimits, Store};
+use std::mem;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use solder_base::types::{KeyRange, NodeId};
+use solder_engine::{WatchMessage, WatchUpdate, Watches};
+use solder_mvcc::watch::{StreamId, WatchId, WatchRequest};
 use test_support::checkers::event_log::{Event, INITIAL_REVISION};
 use test_support::checkers::watch::WatchChecker;
 
-use super::{readable_store, to_logged_event};
+use super::{Trust, to_logged_event};
 use crate::simulator::queue::SimEvent;
 use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::{Phase, Simulation};
@@ -22,52 +23,34 @@ use crate::simulator::{MILLI, SECOND, SimResult};
 
 pub struct Watcher {
     checker: WatchChecker,
-    /// Selects the node that the watcher reads from.
-    endpoint: usize,
-    /// Where the next read starts. This can be in the middle of a revision.
-    cursor: KeyRev,
-    /// The events of a revision that has only been read in part.
+    stream: Option<Stream>,
+    /// The events of a revision that has only arrived in part.
     buffer: Vec<Event>,
 }
 
-impl Watcher {
-    fn new(index: usize) -> Watcher {
-        let start = INITIAL_REVISION.next();
-        Watcher {
-            checker: WatchChecker::new(format!("watcher {index}"), KeyRange::all(), start),
-            endpoint: index,
-            cursor: KeyRev { main: start, sub: 0 },
-            buffer: Vec::new(),
-        }
-    }
+#[derive(Clone, Copy)]
+struct Stream {
+    node: NodeId,
+    incarnation: u64,
+    trust: Trust,
+    generation: u64,
+    id: StreamId,
+}
 
-    /// Continues at the first revision that has not been delivered, as after a reconnect.
-    fn resume(&mut self) {
-        self.buffer.clear();
-        self.cursor = KeyRev { main: self.checker.next_revision(), sub: 0 };
-    }
-
-    /// Reads up to `rows` events, and returns the events of all revisions that are now complete.
-    fn read(&mut self, store: &Store, rows: u32) -> Result<Vec<Event>, ReadError> {
-        if store.revision() < self.cursor.main {
-            return Ok(Vec::new());
-        }
-        let limits = SliceLimits { rows, bytes: 10_000 };
-        let slice = store.history(self.cursor, &KeyRange::all(), limits)?;
-        self.cursor = slice.next;
-        self.buffer.extend(slice.events.into_iter().map(to_logged_event));
-
-        // Unless the read has reached the end, the revision at the cursor may have more events.
-        let is_complete = |event: &Event| slice.done || event.at.main < slice.next.main;
-        let complete = self.buffer.partition_point(is_complete);
-        Ok(self.buffer.drain(..complete).collect())
-    }
+/// All keys but the hidden ones.
+fn watched_keys() -> KeyRange {
+    KeyRange { key: "a".into(), range_end: "z".into() }
 }
 
 impl Simulation {
     pub(super) fn start_watchers(&mut self) {
         for index in 0..self.config.workload.watchers {
-            self.workload.watchers.push(Watcher::new(index));
+            let checker = WatchChecker::new(
+                format!("watcher {index}"),
+                watched_keys(),
+                INITIAL_REVISION.next(),
+            );
+            self.workload.watchers.push(Watcher { checker, stream: None, buffer: Vec::new() });
             self.schedule(SECOND, SimEvent::PollWatcher(index));
         }
     }
@@ -75,57 +58,112 @@ impl Simulation {
     pub fn poll_watcher(&mut self, index: usize) -> SimResult {
         let interval = match self.phase {
             Phase::Faults => self.rng.u64(20 * MILLI..400 * MILLI),
-            Phase::Recovery => 20 * MILLI,
+            Phase::Recovery => 50 * MILLI,
         };
         self.schedule(interval, SimEvent::PollWatcher(index));
 
-        if self.rng.one_in(10) {
-            self.workload.watchers[index].endpoint = self.random_endpoint();
-        }
-        self.read_and_deliver(index)
-    }
-
-    fn read_and_deliver(&mut self, index: usize) -> SimResult {
-        let node = self.resolve_endpoint(self.workload.watchers[index].endpoint);
-        let rows = self.rng.u32(1..8);
-        let reconnects = self.rng.one_in(10);
-
-        let watcher = &mut self.workload.watchers[index];
-        let Some(store) = readable_store(&self.nodes[&node]) else {
-            // The node is down or catching up, so try the next node at the next poll.
-            watcher.endpoint += 1;
+        let Some(stream) = self.workload.watchers[index].stream else {
+            self.open_stream(index);
             return Ok(());
         };
-        // After a compaction, the checker has moved ahead of the cursor, which must follow.
-        let skipped_compacted_revisions = watcher.cursor.main < watcher.checker.next_revision();
-        if reconnects || skipped_compacted_revisions {
-            watcher.resume();
+        let is_broken =
+            self.watches_of(stream).is_none() || !self.is_trusted_since(stream.node, stream.trust);
+        if is_broken || self.rng.one_in(10) {
+            self.close_stream(index);
+            return Ok(());
         }
 
-        match watcher.read(store, rows) {
-            Ok(events) if events.is_empty() => {}
-            Ok(events) => watcher.checker.on_events(&self.checkers.event_log, &events)?,
-            Err(ReadError::Refused(Error::Compacted(revision))) => {
-                watcher.buffer.clear();
-                // The checker rejects a compaction beyond the highest that a client has requested.
-                watcher.checker.on_compacted(revision, self.workload.highest_compaction)?;
+        for _ in 0..self.rng.u32(1..4) {
+            if self.is_paused(stream.node) || self.workload.watchers[index].stream.is_none() {
+                break;
             }
-            Err(error) => return Err(format!("{node} cannot read its history: {error}")),
+            let Some(message) = self.next_watch_message(stream) else { break };
+            self.deliver_to_watcher(index, message)?;
         }
         Ok(())
     }
 
-    /// Returns whether all watchers are past the last revision. If so, checks that they have not
-    /// missed any events.
-    pub fn watchers_have_caught_up(&self) -> SimResult<bool> {
+    /// Returns `None` if the stream has ended.
+    fn watches_of(&mut self, stream: Stream) -> Option<&mut Watches> {
+        if !self.has_process(stream.node, stream.incarnation) {
+            return None;
+        }
+        let watches = self.process_mut(stream.node).engine.watches()?;
+        (watches.generation == stream.generation).then_some(watches)
+    }
+
+    /// Continues at the first revision that has not been delivered.
+    fn open_stream(&mut self, index: usize) {
+        let node = self.random_node();
+        if !self.is_running(node) || self.is_paused(node) {
+            return;
+        }
+
+        let request = WatchRequest {
+            range: watched_keys(),
+            start: self.workload.watchers[index].checker.next_revision(),
+            prev_kv: self.rng.bool(),
+            no_put: false,
+            no_delete: false,
+            progress_notify: self.rng.one_in(4).then_some(Duration::from_millis(500)),
+        };
+        let (incarnation, trust) = (self.nodes[&node].incarnation, self.trust(node));
+        let Some(watches) = self.process_mut(node).engine.watches() else { return };
+
+        let id = watches.hub.open_stream();
+        watches.hub.create(id, WatchId(1), request);
+        let stream = Stream { node, incarnation, trust, generation: watches.generation, id };
+        self.workload.watchers[index].stream = Some(stream);
+        self.schedule_turn(node, self.now);
+    }
+
+    fn close_stream(&mut self, index: usize) {
+        let watcher = &mut self.workload.watchers[index];
+        watcher.buffer.clear();
+        if let Some(stream) = watcher.stream.take()
+            && let Some(watches) = self.watches_of(stream)
+        {
+            watches.stop_waiting(stream.id);
+            watches.hub.close_stream(stream.id);
+        }
+    }
+
+    fn next_watch_message(&mut self, stream: Stream) -> Option<WatchMessage> {
+        let watches = self.watches_of(stream)?;
+        let is_ready = watches.poll(stream.id, &mut Context::from_waker(Waker::noop())).is_ready();
+        let message = if is_ready { watches.hub.next_message(stream.id) } else { None };
+
+        if watches.hub.has_scan() {
+            self.schedule_turn(stream.node, self.now);
+        }
+        message
+    }
+
+    fn deliver_to_watcher(&mut self, index: usize, message: WatchMessage) -> SimResult {
+        let Watcher { checker, buffer, .. } = &mut self.workload.watchers[index];
         let log = &self.checkers.event_log;
-        let watchers = &self.workload.watchers;
-        if watchers.iter().any(|watcher| watcher.checker.next_revision() <= log.last_revision()) {
-            return Ok(false);
+
+        if let WatchUpdate::Events(events) | WatchUpdate::Fragment(events) = &message.payload {
+            buffer.extend(events.iter().map(|event| to_logged_event(event.record.clone())));
         }
-        for watcher in watchers {
-            watcher.checker.check_caught_up(log)?;
+        match message.payload {
+            WatchUpdate::Fragment(_) => {}
+            WatchUpdate::Events(_) => checker.on_events(log, &mem::take(buffer))?,
+            WatchUpdate::Progress => checker.on_progress(log, message.revision)?,
+            WatchUpdate::Compacted(revision) => {
+                // The checker rejects a compaction beyond the highest that anyone has requested.
+                checker.on_compacted(revision, self.workload.highest_compaction)?;
+                self.close_stream(index);
+            }
         }
-        Ok(true)
+        Ok(())
+    }
+
+    /// Fails while a watcher lacks an event. No node can serve it if all have wrong results.
+    pub fn check_watchers_have_caught_up(&self) -> SimResult {
+        for watcher in self.workload.watchers.iter().filter(|_| !self.has_wrong_data_won()) {
+            watcher.checker.check_caught_up(&self.checkers.event_log)?;
+        }
+        Ok(())
     }
 }

@@ -1,0 +1,188 @@
+//! The guarantees of the engine's policies. They use what the simulator has injected and what the
+//! reference store has applied, and nothing that Solder says about the cause.
+//!
+//! - **Conflicts.** Only a member that has applied an entry wrongly causes a dispute. It is replaced
+//!   if two others agree against it, and otherwise stops serving, also after a restart. One such
+//!   member never gets an intact store replaced.
+//! - **Quotas and alarms.** The data stays near the smallest voter's quota. An alarm names only a
+//!   member with a full disk or a small quota.
+//! - **Leases** do not expire early.
+//! - **A leader with a hung disk** resigns if the others are healthy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_base::types::{
+    AlarmAction, AlarmKind, Command, Entry, LeaseId, NodeId, Outcome, Payload,
+};
+
+use super::node::WRITE_OVERDUE;
+use super::simulation::Simulation;
+use super::{Micros, SECOND, SimResult};
+
+/// How long a leader may keep leading after its write has become overdue.
+const RESIGN_TIME: Micros = 3 * SECOND;
+
+#[derive(Default)]
+pub struct PolicyChecker {
+    /// The nodes whose results have differed from the reference at any time.
+    diverged: BTreeSet<NodeId>,
+    pub outvoted: BTreeSet<NodeId>,
+    /// When each lease may expire at the earliest.
+    lease_deadlines: BTreeMap<LeaseId, Micros>,
+}
+
+/// Conflicts.
+impl Simulation {
+    /// Called when a node has applied an entry with another result than the reference store.
+    pub fn on_wrong_result(&mut self, id: NodeId, violation: String) -> SimResult {
+        let has_cause =
+            self.nodes[&id].storage.damage.injections > 0 || self.stats.diverged_chunks > 0;
+        if !has_cause {
+            return Err(violation);
+        }
+        self.checkers.policies.diverged.insert(id);
+        Ok(())
+    }
+
+    pub fn check_dispute_has_cause(&self, id: NodeId) -> SimResult {
+        if self.checkers.policies.diverged.is_empty() && !self.config.may_fork() {
+            return Err(format!("{id} doubts its data, although all results are right"));
+        }
+        Ok(())
+    }
+
+    /// Called when the engine gives up its store because others disagree.
+    pub fn check_outvoted(&mut self, id: NodeId) -> SimResult {
+        let PolicyChecker { diverged, outvoted, .. } = &mut self.checkers.policies;
+        if !diverged.contains(&id) && diverged.len() < 2 && !self.config.may_fork() {
+            return Err(format!("{id} gives up its intact store for that of {diverged:?}"));
+        }
+        outvoted.insert(id);
+        self.stats.stores_outvoted += 1;
+        Ok(())
+    }
+
+    /// Called after a start.
+    pub fn check_conflict_is_remembered(&self, id: NodeId) -> SimResult {
+        let had_conflict = !self.nodes[&id].storage.conflicts.is_empty();
+        if had_conflict && self.process(id).engine.check_no_conflict().is_ok() {
+            return Err(format!("{id} serves again after a restart, despite its conflict"));
+        }
+        Ok(())
+    }
+
+    /// Returns the members whose results are wrong now, and the other members.
+    fn split_by_results(&self) -> (Vec<NodeId>, Vec<NodeId>) {
+        let Some(reference) = &self.checkers.reference else { return Default::default() };
+        reference.store.membership().members().partition(|&id| self.is_diverged(id))
+    }
+
+    /// Returns whether all members have the same wrong results. Solder cannot notice that. It needs
+    /// a member that is alone, or that has sent its store before anybody noticed.
+    pub fn has_wrong_data_won(&self) -> bool {
+        let (wrong, others) = self.split_by_results();
+        let hashes: BTreeSet<_> =
+            wrong.iter().map(|&id| self.process(id).store().state_hash()).collect();
+        others.is_empty()
+            && hashes.len() == 1
+            && (wrong.len() == 1 || self.stats.diverged_chunks > 0)
+    }
+
+    /// Fails while a wrong result has yet to be replaced.
+    pub fn check_results_agree(&self) -> SimResult {
+        let (wrong, _) = self.split_by_results();
+        if wrong.is_empty() || self.has_wrong_data_won() {
+            return Ok(());
+        }
+        Err(format!("{wrong:?} keep their wrong results"))
+    }
+
+    /// Returns whether the cluster waits for an operator, as it must if the evidence is too weak to
+    /// replace a wrong store.
+    pub fn is_stopped_by_conflict(&self) -> bool {
+        let (wrong, others) = self.split_by_results();
+        let has_stopped = |&id: &NodeId| {
+            !self.is_running(id) || self.process(id).engine.store_report().is_incomplete
+        };
+
+        // Two intact members outvote one. A wrong copy that has spread gives no such certainty.
+        let witnesses = others.iter().filter(|&&id| self.is_intact(id)).count();
+        let is_decidable = wrong.len() == 1 && witnesses >= 2 && self.stats.diverged_chunks == 0;
+        !wrong.is_empty() && !is_decidable && wrong.iter().all(has_stopped)
+    }
+}
+
+/// Quotas, alarms and leases.
+impl Simulation {
+    /// Called when the reference store has applied an entry.
+    pub fn check_committed_entry(&mut self, entry: &Entry, outcome: &Outcome) -> SimResult {
+        let Payload::Command { data, .. } = &entry.payload else { return Ok(()) };
+        let deadlines = &mut self.checkers.policies.lease_deadlines;
+
+        match outcome {
+            Outcome::LeaseGranted { .. } | Outcome::LeaseRevoked { .. } | Outcome::Alarm { .. } => {
+            }
+            _ => return Ok(()),
+        }
+        match Command::decode(data).unwrap() {
+            Command::LeaseGrant { id, ttl_s } => {
+                deadlines.insert(id, self.now + ttl_s as u64 * SECOND);
+            }
+            // A client's revocation is valid in any term.
+            Command::LeaseRevoke { id, only_in: Some(_) } => {
+                self.stats.leases_expired += 1;
+                if deadlines.get(&id).is_some_and(|deadline| self.now < *deadline) {
+                    return Err(format!("the lease {id} has expired early"));
+                }
+            }
+            Command::Alarm(alarm) if alarm.action == AlarmAction::Activate => {
+                self.stats.alarms_raised += 1;
+                self.check_alarm_has_cause(alarm.member, alarm.kind)?;
+            }
+            Command::Alarm(_) => self.stats.alarms_cleared += 1,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_alarm_has_cause(&self, member: NodeId, kind: AlarmKind) -> SimResult {
+        let has_cause = match kind {
+            AlarmKind::Corrupt => self.stats.damage_injected > 0,
+            AlarmKind::NoSpace => {
+                let could_vote = member.0 <= self.config.voters || self.config.autopilot.is_some();
+                let has_small_quota = could_vote && self.config.quota_of(member).is_some();
+                has_small_quota || self.faults.had_full_disk.contains(&member)
+            }
+        };
+        if has_cause { Ok(()) } else { Err(format!("the alarm {kind:?} of {member} has no cause")) }
+    }
+
+    /// The data may exceed a quota by the writes that were in progress, and by half while compacted
+    /// history is being removed.
+    pub fn check_quota_holds(&self) -> SimResult {
+        let Some(quota) = self.config.quota_bytes else { return Ok(()) };
+        let Some(leader) = self.leader() else { return Ok(()) };
+
+        let used = self.process(leader).engine.status().storage.used_bytes;
+        if used > 3 * quota {
+            return Err(format!("the data takes {used} bytes, with a quota of {quota}"));
+        }
+        Ok(())
+    }
+}
+
+impl Simulation {
+    /// Called after each tick, in runs where a hung disk is the only fault.
+    pub fn check_hung_leader_resigns(&mut self, id: NodeId) -> SimResult {
+        if !self.config.expects_handovers || !self.is_running(id) || !self.process(id).is_leader() {
+            return Ok(());
+        }
+        let Some(since) = self.overdue_write(id) else { return Ok(()) };
+
+        self.stats.hung_leaders += 1;
+        if self.now - since > WRITE_OVERDUE + RESIGN_TIME {
+            return Err(format!("{id} keeps leading with a hung disk"));
+        }
+        Ok(())
+    }
+}
