@@ -135,7 +135,7 @@ impl Engine {
             watches: Watches::new(store.revision(), store.compacted()),
             leases: Leases::new(options.limits.lease, options.timing.election),
             requests: Requests::default(),
-            peers: PeerState { known_leader: None, table_dirty: true },
+            peers: PeerState { log_end: view.node().last(), known_leader: None, table_dirty: true },
             metrics: MemberMetrics::default(),
             timers: Timers { ticks, needs_tick: true, deadline: None, wake_at: now },
             outputs: Outputs::default(),
@@ -322,6 +322,12 @@ impl Engine {
     /// Executes the effects of an event, and records a change of leader. Traces attribute waiting
     /// time to `stage`, which the event has ended.
     fn finish_step(&mut self, stage: Stage, effects: Vec<Effect>) {
+        // A membership change takes effect as soon as it is in the log.
+        let last = self.view.node().last();
+        if mem::replace(&mut self.peers.log_end, last) != last {
+            self.update_membership();
+        }
+
         self.policies.traces.observe(&self.view, &effects, stage);
         for effect in effects {
             self.execute(effect);
@@ -368,11 +374,9 @@ impl Engine {
         }
     }
 
-    /// Queues entries for the WAL. A membership change takes effect as soon as it is appended.
+    /// Queues entries for the WAL.
     fn queue_append(&mut self, append: Append) {
         self.policies.demotion.on_append(&self.view, &append);
-
-        self.update_membership();
 
         for entry in &append.entries {
             if let Payload::Membership { .. } = entry.payload {

@@ -10,7 +10,7 @@
 
 use std::mem;
 
-use solder_base::types::NodeId;
+use solder_base::types::{EntryId, NodeId};
 use solder_peer::{PeerEvent, PeerRejection};
 use solder_replica::{Event, PeerMessage};
 
@@ -20,6 +20,8 @@ use crate::{Departure, EngineEvent, FatalError};
 
 /// What the `peer` crate was last told about the cluster.
 pub(super) struct PeerState {
+    /// The end of the log from which the membership was taken.
+    pub(super) log_end: EntryId,
     pub(super) known_leader: Option<NodeId>,
     /// The `peer` crate's member table needs an update.
     pub(super) table_dirty: bool,
