@@ -17,7 +17,7 @@ use solder_base::types::reserved::ROLE_TIME_PREFIX;
 use solder_base::types::{AuthState, Bytes, Index, NodeId, ROOT, Revision};
 use solder_mvcc::store::Store;
 use solder_raft::{Node, WriteTicket};
-use solder_replica::Event;
+use solder_replica::{Event, TransferDone};
 
 use super::Engine;
 use crate::policy::quotas::{self, QuotaUsage};
@@ -117,10 +117,7 @@ impl Engine {
             StorageReport::Applied(report) => self.on_applied(*report)?,
             StorageReport::Scanned(_) if self.view.is_repairing() => {}
             StorageReport::Scanned(scanned) => self.watches.on_scanned(scanned, self.view.uptime()),
-            StorageReport::Transfer(done) => {
-                self.policies.transfers.on_done(&self.view, &done);
-                self.step(Event::Transfer(done));
-            }
+            StorageReport::Transfer(done) => self.on_transfer_done(done),
             StorageReport::TransferDiskFull(error) => self.policies.transfers.on_disk_full(error),
             StorageReport::QueryResults(results) => {
                 for result in &results {
@@ -153,6 +150,11 @@ impl Engine {
         }
 
         self.step(Event::Persisted(ticket));
+    }
+
+    fn on_transfer_done(&mut self, done: TransferDone) {
+        self.policies.transfers.on_done(&self.view, &done);
+        self.step(Event::Transfer(done));
     }
 
     fn on_flushed(&mut self, index: Index, size: StoreSize, took: Option<Duration>) {
@@ -221,6 +223,11 @@ impl Engine {
 
     /// Updates the engine's copies of the store's state from a batch of applied entries.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
+        // Raft must first know that its log restarts after the last applied entry.
+        if let Some(done) = report.finished_transfer.take() {
+            self.on_transfer_done(done);
+        }
+
         self.view.storage.revision = report.revision;
         self.view.storage.compacted = report.compacted;
         self.record_apply_metrics(&report);

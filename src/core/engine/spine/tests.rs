@@ -398,6 +398,7 @@ fn applied_report() -> StorageReport {
         entries: 1,
         leases: Vec::new(),
         all_leases: None,
+        finished_transfer: None,
         compaction: None,
         checksums: Vec::new(),
         watch_events: EventBatch { events: Vec::new(), complete_to: Revision(1) },

@@ -39,7 +39,8 @@ pub enum StorageReport {
     /// Whether the database has space for the maximum amount of pending changes.
     DatabaseSpace(DatabaseSpace),
     Applied(Box<AppliedReport>),
-    /// The store has finished a step of sending or receiving a copy of its contents.
+    /// The store has finished a step of sending or receiving a copy of its contents. The last step
+    /// of a receiver is in `AppliedReport::finished_transfer` instead.
     Transfer(TransferDone),
     /// There is not enough disk space for the store that the leader is sending. Holds the error.
     /// The transfer is retried.
@@ -133,6 +134,9 @@ pub struct AppliedReport {
     pub leases: Vec<LeaseChange>,
     /// All leases, if the whole store was replaced.
     pub all_leases: Option<Vec<(LeaseId, Lease)>>,
+    /// The transfer that has replaced the store. It lets reads continue, so it must not arrive before
+    /// the tokens and users of the new store.
+    pub finished_transfer: Option<TransferDone>,
     /// The compacted revision, if one of these entries was a compaction.
     pub compaction: Option<Revision>,
     /// `Store::state_hash` after each entry.

@@ -13,6 +13,7 @@ use solder_base::types::{
 };
 use solder_mvcc::lease::LeaseChange;
 use solder_mvcc::store::{ApplyStatus, StoreError};
+use solder_replica::TransferDone;
 
 use super::{OrderedJob, StoreWorker};
 use crate::storage::operation_counts::OperationCounts;
@@ -37,6 +38,7 @@ struct AppliedBatch {
     tokens_changed: bool,
     /// Another member's store has replaced this one.
     replaced: bool,
+    finished_transfer: Option<TransferDone>,
 }
 
 impl AppliedBatch {
@@ -170,13 +172,17 @@ impl StoreWorker {
     }
 
     /// Reports the store's whole state again after a copy from another member has replaced it.
-    pub(super) fn report_replaced(&mut self) -> Result<(), StoreError> {
+    pub(super) fn report_replaced(
+        &mut self,
+        finished_transfer: Option<TransferDone>,
+    ) -> Result<(), StoreError> {
         let now = self.host.now();
         let batch = AppliedBatch {
             alarms_changed: true,
             members_changed: true,
             tokens_changed: true,
             replaced: true,
+            finished_transfer,
             checksums: vec![(self.store.applied(), self.store.state_hash())],
             ..Default::default()
         };
@@ -215,6 +221,7 @@ impl StoreWorker {
             compaction: batch.compaction,
             checksums: batch.checksums,
             all_leases,
+            finished_transfer: batch.finished_transfer,
             watch_events,
             alarms,
             members,

@@ -83,7 +83,7 @@ impl StoreWorker {
             membership: self.store.membership().clone(),
             lineage: self.store.lineage().clone(),
         });
-        if let Err(error) = self.serve_again() {
+        if let Err(error) = self.serve_again(None) {
             self.fail(error);
         }
     }

@@ -5,7 +5,7 @@ use std::mem;
 
 use solder_base::types::AlarmKind;
 use solder_mvcc::store::{Store, StoreError};
-use solder_replica::TransferJob;
+use solder_replica::{TransferDone, TransferJob};
 
 use super::{OrderedJob, StoreWorker};
 use crate::storage::long_commands::LongCommandLog;
@@ -113,7 +113,7 @@ impl StoreWorker {
     }
 
     /// Ends the repair, after the transfer has verified the new database.
-    pub(super) fn finish_repair(&mut self) -> Result<(), StoreError> {
+    pub(super) fn finish_repair(&mut self, done: TransferDone) -> Result<(), StoreError> {
         log::info!("repaired the database with a verified copy from the leader");
 
         let repairs = &self.options.repairs;
@@ -125,17 +125,17 @@ impl StoreWorker {
         });
         self.discard_set_aside();
         repairs.on_store_repaired();
-        self.serve_again()
+        self.serve_again(Some(done))
     }
 
-    pub(super) fn serve_again(&mut self) -> Result<(), StoreError> {
+    pub(super) fn serve_again(&mut self, done: Option<TransferDone>) -> Result<(), StoreError> {
         // The new store may be at an earlier revision than the damaged store claimed.
         self.watch_feed = WatchFeed::new(&self.store);
         self.repair = RepairStage::Intact;
         self.options.repairs.save();
 
         let (revision, compacted) = (self.store.revision(), self.store.compacted());
-        self.report_replaced()?;
+        self.report_replaced(done)?;
         self.report(StorageReport::StoreRepaired { revision, compacted });
         self.report_flushed(None);
         Ok(())

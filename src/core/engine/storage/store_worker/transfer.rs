@@ -130,17 +130,13 @@ impl StoreWorker {
     fn finish_transfer_step(&mut self, done: Option<TransferDone>) -> Result<(), StoreError> {
         self.work.transfer_blocked = false;
 
-        if let Some(done) = done {
-            let is_finished = matches!(done, TransferDone::Finished { .. });
-
-            // Report the step first, so that Raft knows that its log restarts after the last
-            // applied entry.
-            self.inbox.send(StorageReport::Transfer(done));
-            if is_finished && self.is_repairing() {
-                self.finish_repair()?;
-            } else if is_finished {
-                self.report_replaced()?;
+        match done {
+            Some(done @ TransferDone::Finished { .. }) if self.is_repairing() => {
+                self.finish_repair(done)?
             }
+            Some(done @ TransferDone::Finished { .. }) => self.report_replaced(Some(done))?,
+            Some(done) => self.inbox.send(StorageReport::Transfer(done)),
+            None => {}
         }
 
         if self.is_readable()

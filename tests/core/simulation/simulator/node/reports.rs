@@ -47,6 +47,10 @@ impl Simulation {
 
     /// All nodes must have the same hash at the same index.
     fn check_applied(&mut self, id: NodeId, report: &AppliedReport) -> SimResult {
+        if let Some(done) = &report.finished_transfer {
+            self.inspect_snapshot_step(id, done)?;
+        }
+
         self.stats.committed_entries = self.stats.committed_entries.max(report.index.0);
         let store = self.process(id).store();
         if report.members.is_some() && self.process(id).has_readable_store() {
@@ -120,13 +124,15 @@ impl Simulation {
         let report = self.process_mut(id).reports.pop_front().unwrap();
         trace::log(self.now, || format!("{id} <- {}", trace::describe_report(&report)));
 
-        let restarts_log = matches!(
-            report,
-            StorageReport::Transfer(TransferDone::Finished { .. })
-                | StorageReport::StoreResumed { .. }
-                | StorageReport::StoreDamaged
-        );
-        if !restarts_log || self.config.may_fork() {
+        let restarts_at = match &report {
+            StorageReport::Applied(report) if report.finished_transfer.is_some() => {
+                Some(report.index)
+            }
+            StorageReport::StoreResumed { at, .. } => Some(at.index),
+            _ => None,
+        };
+        let is_damage = matches!(report, StorageReport::StoreDamaged);
+        if (restarts_at.is_none() && !is_damage) || self.config.may_fork() {
             return self.send_input(id, |inputs| inputs.reports.push(report));
         }
 
@@ -138,10 +144,9 @@ impl Simulation {
         }
 
         let checker = &mut self.checkers.raft_safety;
-        match &report {
-            StorageReport::Transfer(TransferDone::Finished { at, .. })
-            | StorageReport::StoreResumed { at, .. } => checker.on_snapshot(id, at.index)?,
-            _ => checker.on_store_damaged(id),
+        match restarts_at {
+            Some(index) => checker.on_snapshot(id, index)?,
+            None => checker.on_store_damaged(id),
         }
         self.process_mut(id).inputs.reports.push(report);
         self.turn(id)
