@@ -134,6 +134,7 @@ impl Simulation {
         self.stats.snapshots_finished += 1;
         let damage = &mut self.node_mut(id).storage.damage;
         damage.is_store_lost = false;
+        damage.has_partial_copy = false;
 
         if mem::take(&mut damage.is_being_replaced) {
             let membership = self.process(id).store().membership();
@@ -183,7 +184,7 @@ impl Simulation {
         let is_usable =
             !damage.is_store_suspect || self.config.fault_intervals.history_damage.is_some();
         let has_lost_data =
-            damage.was_wal_damaged || damage.is_store_lost || damage.is_being_replaced;
+            damage.was_wal_damaged || damage.is_store_lost || damage.has_partial_copy;
         self.is_running(id)
             && self.process(id).store().is_damaged()
             && !self.process(id).is_receiving_snapshot()

@@ -32,6 +32,8 @@ pub struct InjectedDamage {
     pub earlier_rows: Option<SimBackend>,
     /// A snapshot is filling a new database, in place of a damaged one.
     pub is_being_replaced: bool,
+    /// The database has the beginning of a snapshot.
+    pub has_partial_copy: bool,
     /// Counts the faults that can make the store's results wrong.
     pub injections: u64,
     /// The next put is changed in memory, on its way to the store.

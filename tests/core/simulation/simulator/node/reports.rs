@@ -77,6 +77,7 @@ impl Simulation {
 
         match done {
             TransferDone::Read { .. } if self.is_diverged(id) => self.stats.diverged_chunks += 1,
+            TransferDone::Begun { .. } => self.node_mut(id).storage.damage.has_partial_copy = true,
             TransferDone::Finished { at, .. } => self.on_snapshot_installed(id, *at)?,
             _ => {}
         }

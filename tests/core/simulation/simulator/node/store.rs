@@ -1,5 +1,7 @@
 //! Stands in for the store thread: calls Solder's `StoreWorker`, after a random delay.
 
+use std::time::Instant;
+
 use solder_base::types::NodeId;
 use solder_engine::storage::store_worker::{StoreJob, StoreWorker};
 
@@ -7,17 +9,22 @@ use super::Task;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::{Micros, SimResult};
 
+/// No command of the workload has so many parts.
+const BUSY_STEPS_MAX: u32 = 50;
+
 pub struct StoreThread {
     pub worker: StoreWorker,
     mailbox: Vec<StoreJob>,
     /// When the pending `Task::StepStore` runs.
     pub wake_at: Option<Micros>,
+    /// How often in a row the worker has asked for another step immediately, without a job.
+    busy_steps: u32,
 }
 
 impl StoreThread {
     pub fn new(mut worker: StoreWorker) -> StoreThread {
         worker.start();
-        StoreThread { worker, mailbox: Vec::new(), wake_at: None }
+        StoreThread { worker, mailbox: Vec::new(), wake_at: None, busy_steps: 0 }
     }
 }
 
@@ -37,7 +44,11 @@ impl Simulation {
     }
 
     pub(super) fn step_store(&mut self, id: NodeId) -> SimResult {
-        let StoreThread { worker, mailbox, .. } = &mut self.process_mut(id).store_thread;
+        let StoreThread { worker, mailbox, busy_steps, .. } =
+            &mut self.process_mut(id).store_thread;
+        if !mailbox.is_empty() {
+            *busy_steps = 0;
+        }
         let was_damaged = worker.store().is_damaged();
         for job in mailbox.drain(..) {
             worker.accept(job);
@@ -53,6 +64,7 @@ impl Simulation {
             self.send_flush_task(id, task);
         }
         if let Some(deadline) = deadline {
+            self.check_store_thread_rests(id, deadline)?;
             self.wake_store_thread(id, self.nodes[&id].true_time(deadline).max(self.now));
         }
         if was_damaged
@@ -63,5 +75,17 @@ impl Simulation {
             self.node_mut(id).storage.damage.on_replaced();
         }
         self.collect_reports(id)
+    }
+
+    /// A real thread would use a whole core until its next job arrives.
+    fn check_store_thread_rests(&mut self, id: NodeId, deadline: Instant) -> SimResult {
+        let is_busy = deadline <= self.set_clock(id);
+        let busy_steps = &mut self.process_mut(id).store_thread.busy_steps;
+        *busy_steps = if is_busy { *busy_steps + 1 } else { 0 };
+
+        if *busy_steps > BUSY_STEPS_MAX {
+            return Err(format!("the store thread of {id} spins"));
+        }
+        Ok(())
     }
 }
