@@ -107,7 +107,8 @@ impl StoreWorker {
 
         let now = self.host.now();
         let delay = self.flush.throttle_delay(&self.store, pending_bytes_before, now);
-        self.work.not_before = delay.map(|delay| now + delay);
+        // A deadline of now would make the caller spin while the entries wait for the flush.
+        self.work.not_before = delay.filter(|delay| !delay.is_zero()).map(|delay| now + delay);
     }
 
     /// Entries wait while pending changes are at their limit. Entries that are replayed from the
