@@ -128,6 +128,9 @@ impl Lessor {
     }
 
     /// Updates the leases after a command was applied. Every member calls this, leader or not.
+    ///
+    /// A store with undetected damage can grant a lease twice, or revoke an unknown lease. The lessor
+    /// follows the store, and leaves it to the checks and comparisons to find the damage.
     pub fn apply(&mut self, change: &LeaseChange, now: Duration) {
         match change {
             LeaseChange::Granted { id, ttl_s } => self.on_grant(*id, *ttl_s, now),
@@ -141,8 +144,8 @@ impl Lessor {
     }
 
     fn on_grant(&mut self, id: LeaseId, ttl_s: i64, now: Duration) {
-        let previous = self.leases.insert(id, LeaseState::new(ttl_s));
-        assert!(previous.is_none(), "lease {id} was granted twice");
+        self.on_revoke(id);
+        self.leases.insert(id, LeaseState::new(ttl_s));
 
         if self.leader_term.is_some() {
             self.start_timer(id, ttl_s, now);
@@ -150,9 +153,7 @@ impl Lessor {
     }
 
     fn on_revoke(&mut self, id: LeaseId) {
-        let Some(mut lease) = self.leases.remove(&id) else {
-            panic!("lease {id} was revoked but does not exist");
-        };
+        let Some(mut lease) = self.leases.remove(&id) else { return };
 
         self.expiry_queue.cancel(id, &mut lease.revoke_at);
         self.checkpoint_queue.cancel(id, &mut lease.checkpoint_at);
