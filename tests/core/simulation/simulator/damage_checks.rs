@@ -164,9 +164,8 @@ impl Simulation {
     /// Returns whether the cluster may stay stuck, under its committed or a pending membership.
     pub fn is_beyond_repair(&self) -> bool {
         let Some(reference) = &self.checkers.reference else { return false };
-        if !self.config.injects_damage()
-            || self.node_ids().into_iter().any(|id| self.awaits_recheck(id))
-        {
+        let mut members = reference.store.membership().members();
+        if !self.config.injects_damage() || members.any(|id| self.awaits_recheck(id)) {
             return false;
         }
 

@@ -126,12 +126,16 @@ impl Simulation {
         }
         match Command::decode(data).unwrap() {
             Command::LeaseGrant { id, ttl_s } => {
-                deadlines.insert(id, self.now + ttl_s as u64 * SECOND);
+                deadlines.entry(id).or_insert(self.now + ttl_s as u64 * SECOND);
             }
-            // A client's revocation is valid in any term.
+            // A client's revocation is valid in any term. If the lease was due, its expiry may still
+            // be on its way. As in etcd, that would end a new lease with the same ID.
+            Command::LeaseRevoke { id, only_in: None } => {
+                deadlines.retain(|&other, deadline| other != id || *deadline <= self.now)
+            }
             Command::LeaseRevoke { id, only_in: Some(_) } => {
                 self.stats.leases_expired += 1;
-                if deadlines.get(&id).is_some_and(|deadline| self.now < *deadline) {
+                if deadlines.remove(&id).is_some_and(|deadline| self.now < deadline) {
                     return Err(format!("the lease {id} has expired early"));
                 }
             }

@@ -29,6 +29,13 @@ impl Simulation {
         }
         self.read_status(node);
 
+        // Only an operator ends the alarm of a member that never returns.
+        for (member, _) in self.process(node).engine.alarms() {
+            if self.nodes.get(&member).is_some_and(|it| it.is_disk_lost) {
+                self.disarm(node, member)?;
+            }
+        }
+
         if self.config.quota_bytes.is_some() {
             self.free_space(node)
         } else if self.phase == Phase::Faults && self.rng.one_in(8) {
@@ -66,17 +73,15 @@ impl Simulation {
             let revision = sim.process(node).engine.status().data.revision;
             sim.expect_compaction(revision);
             sim.propose(node, Command::Compact { revision }, move |sim, _| {
-                for (member, _) in alarms {
-                    let request = AlarmRequest {
-                        action: AlarmAction::Deactivate,
-                        member,
-                        kind: AlarmKind::NoSpace,
-                    };
-                    sim.propose(node, Command::Alarm(request), |_, _| Ok(()))?;
-                }
-                Ok(())
+                alarms.into_iter().try_for_each(|(member, _)| sim.disarm(node, member))
             })
         })
+    }
+
+    fn disarm(&mut self, node: NodeId, member: NodeId) -> SimResult {
+        let request =
+            AlarmRequest { action: AlarmAction::Deactivate, member, kind: AlarmKind::NoSpace };
+        self.propose(node, Command::Alarm(request), |_, _| Ok(()))
     }
 
     /// A salvage compacts the history without an entry.

@@ -16,7 +16,7 @@ use solder_engine::storage::token_feed::TokenRow;
 
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::{Phase, Simulation};
-use crate::simulator::{SECOND, SimResult};
+use crate::simulator::{SECOND, SimResult, trace};
 
 #[derive(Default)]
 pub struct Tokens {
@@ -100,6 +100,7 @@ impl Simulation {
 
     pub fn on_access_rows(&mut self, id: NodeId, rows: Vec<TokenRow>) -> SimResult {
         let tokens: BTreeSet<String> = rows.into_iter().map(|row| row.name).collect();
+        trace::log(self.now, || format!("    {id} accepts {tokens:?}"));
         let is_exact = self.has_exact_tokens(id);
         let node = self.nodes.get_mut(&id).unwrap();
         let (storage, process) = (&mut node.storage, node.process.as_mut().unwrap());
