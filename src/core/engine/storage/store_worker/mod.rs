@@ -217,7 +217,12 @@ impl StoreWorker {
         if self.failed {
             return;
         }
-        if let Err(error) = self.tokens.read(&self.store) {
+
+        // The saved rules may lack tokens that the store has. A revocation of such a token would
+        // then seem to change nothing, and would not be saved.
+        if self.is_readable()
+            && let Err(error) = self.tokens.read(&self.store).and_then(|_| self.refresh_access())
+        {
             self.fail(error);
         }
         self.check_space();
