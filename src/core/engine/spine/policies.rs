@@ -28,6 +28,7 @@ impl Engine {
         if self.policies.quotas.take_flush_request(&self.view) {
             self.outputs.to_store.push(StoreJob::FlushThrough(self.view.applied_index()));
         }
+        self.policies.alarms.on_tick(&self.view);
         self.maybe_propose_alarm();
         self.policies.revision_times.on_tick(&self.view);
 

@@ -16,8 +16,9 @@
 mod conditions;
 
 use std::mem;
+use std::time::Instant;
 
-use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Bug, Command, NodeId};
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Bug, Command, NodeId, Term};
 
 use super::quotas;
 use crate::view::View;
@@ -37,6 +38,18 @@ pub(crate) struct Alarms {
     raised_for_quota_of: Option<NodeId>,
     /// A CORRUPT alarm names this member, so it refuses all requests.
     is_corrupt: bool,
+    restart: Restart,
+}
+
+/// The leader may raise an alarm for the full disk of a process that has ended since.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Restart {
+    /// This member has run before, and has no leader yet.
+    Recent,
+    HasLeaderSince(Instant),
+    /// Any alarm that was raised for an earlier process has arrived.
+    #[default]
+    Over,
 }
 
 impl Alarms {
@@ -50,6 +63,25 @@ impl Alarms {
         // like a new one.
         self.apply_corrupt_alarm(view, &[]);
         self.adopt_alarm(view);
+
+        if view.has_others() && view.node().term() > Term(0) {
+            self.restart = Restart::Recent;
+        }
+    }
+
+    pub(crate) fn on_tick(&mut self, view: &View) {
+        let is_up_to_date = view.applied_index() >= view.node().leader_commit();
+        self.restart = match self.restart {
+            Restart::Over => Restart::Over,
+            _ if view.leader().is_none() => Restart::Recent,
+            Restart::Recent => Restart::HasLeaderSince(view.now),
+            Restart::HasLeaderSince(since)
+                if is_up_to_date && view.now - since >= view.timing.request_timeout =>
+            {
+                Restart::Over
+            }
+            waiting => waiting,
+        };
     }
 
     /// Takes over the store's new list of alarms.
@@ -64,9 +96,10 @@ impl Alarms {
         self.forget_old_causes(view, &before);
         self.log_changes(view, &before);
 
-        // An alarm that arrives by log replay or with a copy of the store may predate this process.
+        // An alarm that arrives by log replay, with a copy of the store or soon after a restart may
+        // predate this process.
         let is_replaying = view.storage.progress.applied < view.storage.progress.replay_until;
-        if is_replaying || is_store_replaced {
+        if is_replaying || is_store_replaced || self.restart != Restart::Over {
             self.adopt_alarm(view);
         }
         self.is_proposed = false;
