@@ -37,7 +37,8 @@ impl StoreWorker {
 
         match self.run_transfer_step(&job) {
             Ok(done) => {
-                if matches!(job, TransferJob::BeginFresh { .. }) {
+                // The changes of a failed flush are gone, so no retry would notice free space.
+                if matches!(job, TransferJob::Begin { .. } | TransferJob::BeginFresh { .. }) {
                     self.flush.cancel_retry();
                     self.check_space();
                 }
