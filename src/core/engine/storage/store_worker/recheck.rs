@@ -22,7 +22,9 @@ impl StoreWorker {
 
         // A store that differs from the other members' stores would pass.
         let evidence = self.options.repairs.get().store.map(|damage| damage.evidence);
-        if self.failed || self.repair != RepairStage::Damaged || evidence != Some(Evidence::Check) {
+        let is_damaged = self.repair == RepairStage::Damaged && evidence == Some(Evidence::Check);
+        // A store that was receiving a copy no longer knows which entries Raft has applied.
+        if self.failed || !is_damaged || self.store.receive_mark().is_some() {
             return self.report(StorageReport::RecheckFailed);
         }
 
