@@ -104,7 +104,8 @@ impl Comparisons {
         }
     }
 
-    /// Keeps asking the members that differ, to learn of their repair, and others during a dispute.
+    /// Keeps asking the members that differ, to learn of their repair. It asks others too, because a
+    /// supporter may get a copy of the other side's store.
     fn ask_witnesses(&mut self, view: &View, conflicts: &Conflicts) -> Vec<Call> {
         let is_disputed = conflicts.disputed_since().is_some();
         let has_dissenter = conflicts.comparison().dissenters().next().is_some();
@@ -115,12 +116,10 @@ impl Comparisons {
         let rng = &mut self.rng;
         let mut asked =
             BTreeSet::from_iter(choose_witnesses(rng, conflicts.comparison().dissenters()));
-        if is_disputed {
-            asked.extend(view.voters());
-            asked.extend(choose_witnesses(rng, view.membership.learners.iter().copied()));
-            asked.extend(choose_witnesses(rng, conflicts.lasting(view).into_keys()));
-            asked.remove(&view.id());
-        }
+        asked.extend(view.voters());
+        asked.extend(choose_witnesses(rng, view.membership.learners.iter().copied()));
+        asked.extend(choose_witnesses(rng, conflicts.lasting(view).into_keys()));
+        asked.remove(&view.id());
 
         self.awaits_verdict = is_disputed;
         self.with_witnesses.pause(view, dispute_interval(view, conflicts));
