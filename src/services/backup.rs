@@ -9,7 +9,7 @@ use solder_backup::{Drains, Part};
 use solder_base::types::NodeId;
 use solder_cli_base::CliResult;
 use solder_cli_base::systemd::systemctl;
-use solder_cluster::board::record::SERVICES_FILE;
+use solder_datadir::board::record::SERVICES_FILE;
 use solder_replica::snapshot::SnapshotExtract;
 use solder_service_runtime::{
     Instance, InstanceId, RestoredDrains, SERVICES_PREFIX, SINGLETON_DROP_IN, add_saved_instances,

@@ -4,7 +4,7 @@
 use ring::digest::{Context, SHA256};
 use solder_api::auth::UserRule;
 use solder_base::logging;
-use solder_cluster::member::SnapshotScope;
+use solder_replica::snapshot::SnapshotScope;
 
 use super::{
     Api, Caller, Closed, Exchange, HandlerResult, NO_SNIFF, NO_STORE, Need, Needs, ResponseHead,

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use solder_api::lists::List;
 use solder_base::types::{Bytes, KeyRange, Revision, hex};
-use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
+use solder_engine::WatchUpdate;
+use solder_member::{changes_after, into_events};
 use solder_mvcc::store::RevRecord;
-use solder_mvcc::watch::WatchRequest;
+use solder_mvcc::watch::{WatchId, WatchRequest};
 
 use super::tree::text;
 use super::{

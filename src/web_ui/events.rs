@@ -41,10 +41,13 @@ use solder_api::status::TaskFailure;
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, Revision, hex};
 use solder_client::rpc::Condition;
-use solder_cluster::member::{WatchId, WatchMessage, WatchStream, changes_after};
 #[cfg(feature = "gpio")]
 use solder_device_logic::ChangeSet;
+use solder_engine::WatchMessage;
+use solder_event_loop::WatchStream;
 use solder_http::Backpressure;
+use solder_member::changes_after;
+use solder_mvcc::watch::WatchId;
 use solder_service_runtime::SERVICES_PREFIX;
 use solder_services::api::singletons;
 use solder_services::api::status::down_singletons;

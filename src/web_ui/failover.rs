@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use solder_api::peers;
+use solder_auth::Credential;
 use solder_base::secret::{Secret, random_secret};
-use solder_cluster::auth::Credential;
 
 use super::{
     Api, Caller, Exchange, HandlerResult, WebUiApi, bad_request, forbidden, login, read_json,

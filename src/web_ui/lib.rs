@@ -48,10 +48,10 @@ use solder_api::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, 
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 use solder_api::lists::ListKind;
 use solder_api::{Api, Credentials, Extension, ExtensionRoute, calls, overview, strip_segment};
+use solder_auth::Need;
 use solder_base::secret::random_secret;
 use solder_base::signal::Boxed;
 use solder_base::types::{Bytes, Error, from_hex, hex};
-use solder_cluster::auth::Need;
 use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
 use solder_service_runtime::InstanceId;
 use solder_services::api::{checks, rest};

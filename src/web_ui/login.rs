@@ -6,8 +6,7 @@
 
 use serde_json::{Value, json};
 use solder_api::auth::{Principal, TOKEN_COOKIE, USER_COOKIE};
-use solder_cluster::access::{AccessError, Login};
-use solder_cluster::auth::Credential;
+use solder_auth::{AccessError, Credential, Login};
 
 use super::{
     Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, WebUiApi,

@@ -1,7 +1,7 @@
 //! A board's own outputs can be read and switched off while it has no free connection or cannot
 //! read its store.
 
-use solder_cluster::access::AccessUrl;
+use solder_auth::AccessUrl;
 use test_support::http::{Connection, Response};
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, require};

@@ -37,23 +37,13 @@ const LAYERS: &[LayeredDir] = &[
         path: "client",
         bottom_up: &[&["types", "tls"], &["rpc"], &["client"], &["internal"]],
     },
+    LayeredDir { path: "core/datadir", bottom_up: &[&["clock"], &["board"], &["offline"]] },
     LayeredDir {
-        path: "core/cluster",
-        bottom_up: &[
-            &["clock"],
-            &["auth"],
-            &["board"],
-            &["threads"],
-            &["engine"],
-            &["membership"],
-            &["health"],
-            &["certificates"],
-            &["join"],
-            &["access"],
-            &["member"],
-            &["startup", "recipes"],
-        ],
+        path: "core/event_loop",
+        bottom_up: &[&["threads"], &["handle"], &["membership"]],
     },
+    LayeredDir { path: "core/join", bottom_up: &[&["certificates", "new_board"], &["cluster"]] },
+    LayeredDir { path: "core/auth", bottom_up: &[&["credentials"], &["access"]] },
     LayeredDir {
         path: "devices/logic/controller",
         bottom_up: &[
@@ -127,8 +117,9 @@ fn layers_import_only_lower_layers() {
         assert!(!dependencies.is_empty(), "found no imports between the modules of src/{dir}");
 
         for Dependency { from, to } in dependencies {
-            // A module may import only from a strictly lower layer.
-            if height(layers, &from) <= height(layers, &to) {
+            // A module may import only from a strictly lower layer. A migration is called wherever
+            // an old format is read.
+            if to != "migrate" && height(layers, &from) <= height(layers, &to) {
                 violations.push(format!("src/{dir}/{from} imports {to}"));
             }
         }
@@ -142,7 +133,7 @@ fn no_type_of_raft_or_the_engine_has_methods_in_more_than_ten_files() {
     for (dir, largest_type) in [
         ("src/core/raft", "Node"),
         ("src/core/engine", "Engine"),
-        ("src/core/cluster/engine", "EngineHandle"),
+        ("src/core/event_loop", "EngineHandle"),
     ] {
         let mut files_by_type = BTreeMap::<String, BTreeSet<_>>::new();
         for (file, code) in sources_without_tests(repo_path(dir)) {

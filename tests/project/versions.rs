@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use solder_cluster::board::DATA_FORMAT;
+use solder_datadir::board::DATA_FORMAT;
 use test_support::{assert_contains, repo_path};
 
 use super::files::{all_files, read};

@@ -1,7 +1,7 @@
 //! The requests that one board's API server sends to another over the peer connections. Unlike
 //! requests to a client URL, they need no access token and no public listener.
 //!
-//! Each request is a topic (`board_calls` in `solder_cluster`) whose response is a
+//! Each request is a topic (`board_calls` in `solder_member`) whose response is a
 //! `Result<Value, RemoteError>`. The sender checks its client's permissions, so the handlers check
 //! none.
 
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use solder_base::types::NodeId;
-use solder_cluster::member::Member;
+use solder_member::Member;
 use solder_replica::BoardCallError;
 
 use super::Api;

@@ -7,12 +7,11 @@
 use std::rc::Rc;
 
 use futures_lite::future::ready;
+use solder_auth::{Need, Rights, TokenGrant};
 use solder_base::signal::Boxed;
 use solder_base::types::{Bytes, Command, Error, KeyRange, NodeId, PutRequest, TxnOp, TxnRequest};
 use solder_client::rpc::WireEnds;
-use solder_cluster::access::TokenGrant;
-use solder_cluster::auth::{Need, Rights};
-use solder_cluster::member::Applied;
+use solder_engine::Applied;
 use solder_http::Exchange;
 
 use crate::auth::{Caller, Needs};

@@ -23,7 +23,9 @@
 use std::ops::Deref;
 
 use solder_base::types::{Command, Error, Outcome, ReservePurpose, TxnOp, TxnOutcome, TxnRequest};
-use solder_cluster::member::{Applied, Authority, Cluster, Member, RunningMember};
+use solder_engine::Applied;
+use solder_event_loop::Authority;
+use solder_member::{Cluster, Member, RunningMember};
 use solder_mvcc::store;
 
 use super::auth::Caller;

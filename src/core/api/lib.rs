@@ -68,8 +68,8 @@ use std::time::Duration;
 use solder_base::logging::RateLimit;
 use solder_base::types::{Error, KeyRange, LeaseId, RangeRequest, Revision, limits};
 use solder_client::rpc;
-use solder_cluster::member::{self, RunningMember};
 use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
+use solder_member::RunningMember;
 
 use self::auth::{Caller, PasswordChecker, Principal, reject_access_token, send_unauthorized};
 pub use self::board_call_handlers::serve_board_calls;
@@ -131,7 +131,7 @@ pub struct Options {
     pub watches_max: usize,
     pub watch_progress_interval: Duration,
     pub discovery: DiscoveryOptions,
-    pub auth: solder_cluster::auth::Options,
+    pub auth: solder_auth::Options,
     pub wear: WearOptions,
     /// The TCP addresses on which the server listens for clients.
     pub client_addresses: Vec<SocketAddr>,
@@ -145,7 +145,7 @@ impl Default for Options {
             watches_max: watches_max(Limits::default().connections_max),
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             discovery: DiscoveryOptions::default(),
-            auth: solder_cluster::auth::Options::default(),
+            auth: solder_auth::Options::default(),
             wear: WearOptions::default(),
             client_addresses: Vec::new(),
         }
@@ -412,7 +412,7 @@ impl Api {
     }
 
     fn header_at(&self, revision: Revision) -> rpc::ResponseHeader {
-        calls::header(member::Header { revision, ..self.member.header() })
+        calls::header(solder_member::Header { revision, ..self.member.header() })
     }
 
     /// Adds an explanation to an error if the cause is known: this member has no leader, the

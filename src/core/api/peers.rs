@@ -13,14 +13,15 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
 use serde_json::Value;
+use solder_auth::AccessUrl;
 use solder_base::input::Url;
 use solder_base::signal::{Job, join_all};
 use solder_base::tls::Trust;
 use solder_base::types::{Error, NodeId};
 use solder_client::client::{Endpoint, Security};
 use solder_client::internal::{PlainRequest, send_plain};
-use solder_cluster::access::AccessUrl;
-use solder_cluster::member::{CheckMode, Member, MemberInfo, VoterCheck};
+use solder_engine::MemberInfo;
+use solder_member::{CheckMode, Member, VoterCheck};
 use solder_replica::BoardCallError;
 
 use super::board_calls::{self, CallFailure, STATUS};

@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use serde_json::json;
+use solder_auth::Need;
 use solder_client::internal::TRACE_HEADER;
-use solder_cluster::auth::Need;
 use solder_http::{Closed, Exchange};
 
 use super::Api;

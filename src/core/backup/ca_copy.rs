@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use solder_base::system::act_as_owner;
 use solder_base::types::Bytes;
 use solder_cli_base::{CliError, CliResult, systemd};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
-use solder_cluster::startup::ClusterSummary;
 use solder_config::Sections;
+use solder_datadir::board;
+use solder_datadir::offline::ClusterSummary;
+use solder_peer::CaBackup;
 
 use crate::board_part::BoardPart;
 use crate::file::read_cluster;

@@ -23,11 +23,11 @@ use solder_base::system::{
     Owner, act_as_owner, check_links, foreign_link_error, if_exists, sync_directory, write_as_owner,
 };
 use solder_cli_base::{CliError, CliResult, Progress};
-use solder_cluster::board::record::{self, BoardName, Scope};
-use solder_cluster::board::swap::{self, ContentSwap};
-use solder_cluster::board::{has_data, tls_dir};
-use solder_cluster::startup;
 use solder_config::Sections;
+use solder_datadir::board::record::{self, BoardName, Scope};
+use solder_datadir::board::swap::{self, ContentSwap};
+use solder_datadir::board::{has_data, tls_dir};
+use solder_datadir::offline;
 use solder_peer::TlsIdentity;
 use solder_replica::snapshot::SnapshotError;
 
@@ -100,7 +100,7 @@ impl Replacement {
         // If the store cannot be read, it counts as used and is kept.
         let no_discovery_token = "";
         let evidence_of_use = act_as_owner(&self.backup).map(|_owner| {
-            startup::find_store_use(&self.backup, no_discovery_token, sections.device_keys())
+            offline::find_store_use(&self.backup, no_discovery_token, sections.device_keys())
         });
         // A relative link leads nowhere from inside the backup, so its store seems to be missing.
         let db = self.backup.join("db");
@@ -350,7 +350,7 @@ impl Copier<'_> {
 
 #[cfg(test)]
 mod tests {
-    use solder_cluster::board::record::SERVICES_FILE;
+    use solder_datadir::board::record::SERVICES_FILE;
 
     use super::*;
 

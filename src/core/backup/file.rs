@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::is_private;
 use solder_cli_base::{CliError, CliResult, ErrorCode, progress};
-use solder_cluster::board::{self, Options};
-use solder_cluster::startup::{
+use solder_datadir::board::{self, Options};
+use solder_datadir::offline::{
     self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin,
 };
 use solder_replica::snapshot::{
@@ -105,11 +105,11 @@ impl Backup {
         match &self.file {
             BackupFile::Solder { path, skip_hash_check } => {
                 let mut blocks = BlockReader::open(path, *skip_hash_check)?;
-                startup::restore(&mut blocks, &self.cluster, options, config)
+                offline::restore(&mut blocks, &self.cluster, options, config)
             }
             BackupFile::Etcd(etcd) => {
                 let config = RestoreConfig { origin: SnapshotOrigin::Etcd, ..config };
-                startup::restore(&mut etcd.blocks(), &self.cluster, options, config)
+                offline::restore(&mut etcd.blocks(), &self.cluster, options, config)
             }
         }
     }

@@ -2,7 +2,7 @@
 //! etcd's snapshots. This crate is internal.
 //!
 //! `solder-cli` parses the flags, asks the operator and prints the results.
-//! [`solder_cluster::remedy`] chooses between rejoining, recovering and restoring.
+//! [`solder_engine::remedy`] chooses between rejoining, recovering and restoring.
 //!
 //! | job | modules |
 //! |---|---|

@@ -24,10 +24,10 @@ use solder_base::types::{Command, EntryId, PutRequest};
 use solder_cli_base::systemd::poll;
 use solder_cli_base::{CliError, CliResult, ErrorCode, progress};
 use solder_client::rpc::conditions::{CLUSTER_REPLACED, DATA_CONFLICT, STORAGE_DAMAGED};
-use solder_cluster::board::{self, record};
-use solder_cluster::remedy::{self, Card, Responders, Setup, THIS_BOARD};
-use solder_cluster::startup::{self, InheritedTokens, Predecessor, Recovery};
 use solder_config::{Settings, member_options};
+use solder_datadir::board::{self, record};
+use solder_datadir::offline::{self, InheritedTokens, Predecessor, Recovery};
+use solder_engine::remedy::{self, Card, Responders, Setup, THIS_BOARD};
 pub use solder_mvcc::store::Loss;
 use solder_replica::snapshot::Salvage;
 
@@ -209,7 +209,7 @@ fn read_own_data(
     }
 
     let salvage =
-        progress::during("examining the data", || startup::salvage(dir, out, keep_doubtful))?;
+        progress::during("examining the data", || offline::salvage(dir, out, keep_doubtful))?;
     Ok((Predecessor::from_salvage(&salvage)?, Some(salvage)))
 }
 
@@ -222,7 +222,7 @@ pub fn salvage_for_backup(
     keep_doubtful: bool,
 ) -> CliResult<Salvage> {
     let mut salvage =
-        progress::during("examining the data", || startup::salvage(dir, out, keep_doubtful))?;
+        progress::during("examining the data", || offline::salvage(dir, out, keep_doubtful))?;
     for part in parts {
         for (key, value) in data_dir::as_owner(dir, || part.salvaged_keys(dir, &salvage))? {
             salvage.run(&Command::Put(PutRequest { key, value, ..PutRequest::default() }))?;
@@ -284,7 +284,7 @@ impl RecoverAttempt<'_> {
             is_lost_service: &|key| is_instance_of_other_board(parts, key, &own, incarnation),
         };
         let options = board::Options { data_dir: new.to_owned(), ..member_options(settings) };
-        startup::recover(&options, &recovery).map_err(CliError::other)?;
+        offline::recover(&options, &recovery).map_err(CliError::other)?;
 
         // A quorum is lost, and it may have acknowledged more revocations.
         let is_complete = false;

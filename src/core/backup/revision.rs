@@ -13,8 +13,8 @@ use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use solder_base::types::Revision;
-use solder_cluster::board::AutoCompaction;
-use solder_cluster::clock;
+use solder_datadir::clock;
+use solder_engine::options::AutoCompaction;
 
 use crate::file::BackupFile;
 use crate::restore::RestoreAttempt;

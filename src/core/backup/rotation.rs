@@ -21,7 +21,7 @@ use rustix::io::retry_on_intr;
 use solder_base::input::percent_encode;
 use solder_base::system::if_exists;
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_cluster::startup::BackupRelation;
+use solder_datadir::offline::BackupRelation;
 
 use crate::file::read_cluster;
 

@@ -22,9 +22,9 @@ use solder_cli_base::systemd::settings::Accounts;
 use solder_cli_base::systemd::{SystemctlError, Unit};
 use solder_cli_base::{CliError, CliResult, ErrorCode, store};
 use solder_client::client::{Client, ClientError};
-use solder_cluster::board::{self, record};
-use solder_cluster::remedy::Setup;
 use solder_config::{Flags, HostInfo, Sections, Settings, Sources};
+use solder_datadir::board::{self, record};
+use solder_engine::remedy::Setup;
 
 use crate::data_dir;
 

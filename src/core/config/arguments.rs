@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::{Deserialize, Serialize};
 use solder_base::input;
-use solder_cluster::join::JoinUrl;
+use solder_join::JoinUrl;
 
 use crate::{Handling, Key, Sections};
 

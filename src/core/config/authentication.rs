@@ -9,10 +9,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use solder_auth::{Jwt, JwtError, JwtKeys, password};
 use solder_base::input::{self, DurationError, PathError};
 use solder_base::secret::Secret;
 use solder_base::tls::{TlsFileError, read_private_key, read_public_key};
-use solder_cluster::auth::{self, Jwt, JwtError, JwtKeys, password};
 
 use crate::HostInfo;
 use crate::error::ConfigError;
@@ -53,7 +53,9 @@ pub(crate) enum TokenOptionError {
     Jwt(#[from] JwtError),
 }
 
-pub(crate) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options, ConfigError> {
+pub(crate) fn settings(
+    reader: &mut SettingsReader<'_>,
+) -> Result<solder_auth::Options, ConfigError> {
     let cost_range = password::COST_MIN.into()..=password::COST_MAX.into();
     let bcrypt_cost = reader.number("bcrypt-cost", cost_range)? as u32;
     let ttl_s = reader.number("auth-token-ttl", 1..=TTL_S_MAX)? as u64;
@@ -67,7 +69,7 @@ pub(crate) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options,
         ));
     }
 
-    Ok(auth::Options { bcrypt_cost, token_ttl: Duration::from_secs(ttl_s), jwt })
+    Ok(solder_auth::Options { bcrypt_cost, token_ttl: Duration::from_secs(ttl_s), jwt })
 }
 
 /// Parses `--auth-token`, reads the key files, and checks that they are usable. Returns `None` for

@@ -5,8 +5,8 @@ use std::time::Duration;
 use solder_base::input;
 use solder_base::secret::SecretUrl;
 use solder_base::types::limits;
-use solder_cluster::board::AutopilotOptions;
-use solder_cluster::join::JoinUrl;
+use solder_datadir::board::AutopilotOptions;
+use solder_join::JoinUrl;
 use solder_peer::token_label;
 
 use crate::error::{ConfigError, ValueError};

@@ -11,7 +11,7 @@ use solder_base::input::{
 };
 use solder_base::secret::SecretUrl;
 use solder_base::types;
-use solder_cluster::join::JoinUrlError;
+use solder_join::JoinUrlError;
 
 use crate::USE_SOLDER;
 use crate::definitions::Definition;

@@ -1,8 +1,11 @@
 //! Converts the settings into the options of the cluster member.
 
 use solder_base::types::limits;
-use solder_cluster::board::{self, AutoCompaction};
-use solder_cluster::join::KeyOrigin;
+use solder_datadir::board;
+use solder_engine::options::{
+    AutoCompaction, LimitOptions, QuotaRecovery, REQUEST_TIMEOUT, StorageOptions, TimingOptions,
+};
+use solder_join::KeyOrigin;
 use solder_mvcc::store;
 
 use crate::Settings;
@@ -51,10 +54,10 @@ pub fn member_options(settings: &Settings) -> board::Options {
         membership: membership_options(settings),
         timing: timing_options(settings),
         storage: storage_options(settings),
-        limits: board::LimitOptions {
+        limits: LimitOptions {
             allows_large_commands: settings.api.request_bytes_max > limits::COMMAND_BYTES_MAX
                 || settings.api.txn_ops_max > limits::TXN_OPS_MAX,
-            ..board::LimitOptions::default()
+            ..LimitOptions::default()
         },
         ..board::Options::new(&settings.data_dir)
     }
@@ -81,7 +84,7 @@ fn membership_options(settings: &Settings) -> board::MembershipOptions {
     }
 }
 
-fn timing_options(settings: &Settings) -> board::TimingOptions {
+fn timing_options(settings: &Settings) -> TimingOptions {
     let heartbeat = settings.peers.heartbeat_interval;
     let election = settings.peers.election_timeout;
     // Timeouts that the operator did not set come from the profile, the defaults for this hardware.
@@ -91,17 +94,17 @@ fn timing_options(settings: &Settings) -> board::TimingOptions {
         Some((heartbeat.as_millis() as u32, election.as_millis() as u32))
     };
 
-    board::TimingOptions {
+    TimingOptions {
         heartbeat,
         election,
         profile_timeouts_ms,
         // As in etcd, a request may wait for an election.
-        request_timeout: board::REQUEST_TIMEOUT + 2 * election,
+        request_timeout: REQUEST_TIMEOUT + 2 * election,
         slow_request: settings.api.slow_request,
     }
 }
 
-fn storage_options(settings: &Settings) -> board::StorageOptions {
+fn storage_options(settings: &Settings) -> StorageOptions {
     let resources = &settings.resources;
 
     // The member must be able to tell an explicit retention of 0 from an unset one, because 0 also
@@ -113,14 +116,14 @@ fn storage_options(settings: &Settings) -> board::StorageOptions {
 
     // A board with a profile runs unattended. History that the user has asked for is kept.
     let quota_recovery = match settings.board.profile {
-        None => board::QuotaRecovery::Manual,
+        None => QuotaRecovery::Manual,
         Some(_) if settings.store.is_retention_explicit || auto_compaction.is_none() => {
-            board::QuotaRecovery::Disarm
+            QuotaRecovery::Disarm
         }
-        Some(_) => board::QuotaRecovery::CompactAndDisarm,
+        Some(_) => QuotaRecovery::CompactAndDisarm,
     };
 
-    board::StorageOptions {
+    StorageOptions {
         quota_bytes: settings.store.quota_bytes.unwrap_or(u64::MAX),
         auto_compaction,
         quota_recovery,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use solder_base::input::{self, Url};
 use solder_base::types::{Error, limits};
-use solder_cluster::board::PeerNetwork;
-use solder_cluster::join::JoinUrl;
+use solder_datadir::board::PeerNetwork;
+use solder_join::JoinUrl;
 use solder_peer::Tls;
 
 use crate::error::{ConfigError, ConflictError, ValueError};

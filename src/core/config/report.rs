@@ -6,7 +6,7 @@ use std::path::Path;
 
 use solder_base::logging::hide_secrets;
 use solder_base::secret::SecretUrl;
-use solder_cluster::board::distinct;
+use solder_datadir::board::distinct;
 use toml::Value;
 
 use crate::file::FileEntry;

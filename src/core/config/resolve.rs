@@ -11,7 +11,7 @@
 use std::path::Path;
 
 use solder_base::logging;
-use solder_cluster::board;
+use solder_datadir::board;
 use solder_program_runner::{Program, alert};
 
 use crate::error::{ConfigError, ConflictError, ValueError};

@@ -8,7 +8,7 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use solder_cluster::board::DeviceKeys;
+use solder_datadir::board::DeviceKeys;
 use solder_program_runner::Program;
 
 use crate::{

@@ -10,9 +10,9 @@ use std::time::Duration;
 use solder_base::logging;
 use solder_base::system::ListenAddress;
 use solder_base::tls::{CertificateRules, ClientPolicy};
-use solder_cluster::auth;
-use solder_cluster::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
-use solder_cluster::join::JoinUrl;
+use solder_datadir::board::{AutopilotOptions, PeerNetwork};
+use solder_engine::options::AutoCompaction;
+use solder_join::JoinUrl;
 use solder_peer::{PeerUrl, Tls};
 use solder_program_runner::Program;
 
@@ -180,7 +180,7 @@ pub struct ApiSettings {
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
     /// How users log in.
-    pub auth: auth::Options,
+    pub auth: solder_auth::Options,
     /// Allowed web origins besides our own; `*`: all.
     pub cors: Vec<String>,
     /// Allowed values of the `Host` header besides this board's own names; `*`: all.

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use solder_base::input::{self, write_duration};
-use solder_cluster::board::AutoCompaction;
+use solder_engine::options::AutoCompaction;
 use solder_wal as wal;
 
 use crate::error::{ConfigError, ValueError};

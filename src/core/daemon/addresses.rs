@@ -10,7 +10,7 @@ use async_io::Timer;
 use solder_base::system::is_own_address;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::ADDRESS_MISSING;
-use solder_cluster::member::Member;
+use solder_member::Member;
 
 /// The polling interval. Each poll costs one system call per address.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

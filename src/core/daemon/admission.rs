@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_cluster::member::Member;
 use solder_config::Settings;
+use solder_member::Member;
 
 use super::component::{self, Components};
 use super::error::ServeError;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::future;
 use solder_client::rpc::conditions;
-use solder_cluster::board::{PeerNetwork, mdns_source_addresses, source_address_for};
-use solder_cluster::join::Discovery;
-use solder_cluster::member::Member;
 use solder_config::Settings;
+use solder_datadir::board::{PeerNetwork, mdns_source_addresses, source_address_for};
+use solder_join::Discovery;
 use solder_mdns::Announcer;
+use solder_member::Member;
 
 /// How often a new board checks whether it has a network to search. The check sends no packets.
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(3);

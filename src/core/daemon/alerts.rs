@@ -6,8 +6,8 @@ use futures_lite::FutureExt as _;
 use smol::Task;
 use smol::channel::{Sender, bounded};
 use solder_api::{Api, send_alerts};
-use solder_cluster::member::Cluster;
 use solder_config::Settings;
+use solder_member::Cluster;
 use solder_program_runner::{Program, ProgramRunner};
 
 use super::Executor;

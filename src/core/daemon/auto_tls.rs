@@ -21,9 +21,9 @@ use solder_base::input::Url;
 use solder_base::system::{host_name, sync_directory, write_atomic};
 use solder_base::tls::{self, Clock, Validity, crypto_provider};
 use solder_base::types::pause_point;
-use solder_cluster::board::addresses;
-use solder_cluster::member::Member;
 use solder_config::{CertificateSource, ClientSettings, ClientTls};
+use solder_datadir::board::addresses;
+use solder_member::Member;
 
 use super::error::ServeError;
 

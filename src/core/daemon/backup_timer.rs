@@ -22,8 +22,8 @@ use solder_base::signal::within;
 use solder_base::system::if_exists;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{BACKUP_FAILED, BACKUP_OVERDUE};
-use solder_cluster::clock;
-use solder_cluster::member::Member;
+use solder_datadir::clock;
+use solder_member::Member;
 
 use super::notify;
 

@@ -1,5 +1,5 @@
 //! Bootstraps a board without data by asking the boards in --initial-cluster for their member
-//! lists. `solder_cluster::startup` decides what to do with the responses. The procedure depends on
+//! lists. `solder_datadir::offline` decides what to do with the responses. The procedure depends on
 //! --initial-cluster-state:
 //!
 //! - `new`: ask once. A response may forbid founding the cluster. If no board responds, this is a
@@ -13,9 +13,9 @@ use async_io::Timer;
 use solder_base::input::UrlError;
 use solder_base::logging::RateLimit;
 use solder_base::signal::join_all;
-use solder_cluster::board::{self, Bootstrap, Options};
-use solder_cluster::startup::{check_founding, differs_only_in_token, find_own_member};
 use solder_config::Settings;
+use solder_datadir::board::{self, Bootstrap, Options};
+use solder_datadir::offline::{check_founding, differs_only_in_token, find_own_member};
 use solder_peer::{ExchangeError, MemberList, MemberListClient, PeerUrl};
 
 use super::error::{MemberListError, ServeError};

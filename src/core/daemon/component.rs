@@ -12,9 +12,9 @@ use std::rc::Rc;
 use futures_lite::future::ready;
 use solder_base::signal::Boxed;
 use solder_client::rpc::Condition;
-use solder_cluster::member::{Member, RunningMember};
 use solder_config::Settings;
 use solder_mdns::Announcer;
+use solder_member::{Member, RunningMember};
 
 use crate::{Executor, ServeError};
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use solder_base::input::UrlError;
 use solder_base::tls::{SelfSignError, TlsFileError};
-use solder_cluster::board::OpenError;
-use solder_cluster::join::{JoinFailure, JoinFileError};
-use solder_cluster::member::FatalError;
-use solder_cluster::remedy::{self, Card, Responders};
-use solder_cluster::startup::BootstrapError;
+use solder_datadir::board::OpenError;
+use solder_datadir::offline::BootstrapError;
+use solder_engine::FatalError;
+use solder_engine::remedy::{self, Card, Responders};
 use solder_http::BindError;
+use solder_join::{JoinFailure, JoinFileError};
 use solder_peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
 
 use super::etcd_guard::EtcdGuardError;

@@ -10,9 +10,9 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use solder_base::system::with_suffix;
-use solder_cluster::board;
-use solder_cluster::join::JoinUrl;
 use solder_config::Settings;
+use solder_datadir::board;
+use solder_join::JoinUrl;
 
 /// The only entry in etcd's data directory.
 const ETCD_MEMBER_DIR: &str = "member";

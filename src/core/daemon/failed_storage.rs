@@ -12,11 +12,12 @@ use futures_lite::future;
 use solder_base::blocking::unblock;
 use solder_base::system::write_atomic;
 use solder_base::types::scaled_timeout;
-use solder_cluster::board::storage_failure;
-use solder_cluster::board::{self, FailureKind, OpenError, StorageFailure, record};
-use solder_cluster::member::{FatalError, Member, OpenedMember};
-use solder_cluster::startup::open_without_storage;
 use solder_config::{Dialect, Settings, member_options};
+use solder_datadir::board::{self, OpenError, record, storage_failure};
+use solder_engine::FatalError;
+use solder_engine::storage::failure::{FailureKind, StorageFailure};
+use solder_event_loop::OpenedMember;
+use solder_member::{Member, open_without_storage};
 use solder_peer::TlsIdentity;
 
 use super::error::ServeError;

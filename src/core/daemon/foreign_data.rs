@@ -7,10 +7,10 @@
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DISCOVERY_IGNORED;
-use solder_cluster::board::DataDir;
-use solder_cluster::join::{JoinUrl, KeyOrigin};
-use solder_cluster::startup::{StoreUse, find_store_use, was_founded_with};
 use solder_config::Settings;
+use solder_datadir::board::DataDir;
+use solder_datadir::offline::{StoreUse, find_store_use, was_founded_with};
+use solder_join::{JoinUrl, KeyOrigin};
 use solder_peer::TlsIdentity;
 
 use super::error::ServeError;

@@ -24,10 +24,10 @@ use solder_base::tls::{
     self, CertificateFilter, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings,
 };
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
-use solder_cluster::board::{HttpsOptions, addresses};
-use solder_cluster::member::Member;
 use solder_config::{CertificateSource, ClientTls, Settings, member_options};
+use solder_datadir::board::{HttpsOptions, addresses};
 use solder_http::{CertificateSlot, HttpServer, Listener};
+use solder_member::Member;
 
 use super::auto_tls::EarlyCertificate;
 use super::error::ServeError;

@@ -10,7 +10,7 @@
 //!            --> shutdown  (after a stop signal or a fatal error)
 //! ```
 //!
-//! This crate only connects the parts. The decisions are made in the crates `config`, `cluster` and
+//! This crate only connects the parts. The decisions are made in the crates `config`, `member` and
 //! `api`.
 //!
 //! It also starts the background tasks (HTTPS, alerts, mDNS, the watchdog) and each extension's
@@ -66,10 +66,12 @@ use solder_base::logging;
 use solder_base::signal::PollOnWake;
 use solder_base::system::local_server;
 use solder_client::rpc::Condition;
-use solder_cluster::board;
-use solder_cluster::join::FounderState;
-use solder_cluster::member::{FatalError, Member, OpenedMember};
 use solder_config::{Dialect, Settings, Sources};
+use solder_datadir::board;
+use solder_engine::FatalError;
+use solder_event_loop::OpenedMember;
+use solder_join::FounderState;
+use solder_member::Member;
 use solder_peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
@@ -192,7 +194,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     let missing_addresses = addresses::find_missing(sockets.addresses().chain(peer_addresses));
 
     // The member makes progress only while `engine` is polled.
-    let (running_member, engine) = opened.start(peers);
+    let (running_member, engine) = solder_member::start(opened, peers);
     let member = Member::clone(&running_member);
     let storage_exit = failed_storage::wait_for_exit(member.clone(), current.clone());
     let mut engine = engine.or(PollOnWake::new(storage_exit)).boxed_local();
@@ -277,7 +279,7 @@ fn open_member(
     let has_other_url = ignored_url.is_some();
     let warnings = startup_warnings(settings, waiting.components, &options.start, ignored_url);
 
-    let opened = dir_lock.open(options)?.with_board_tls(board_keys);
+    let opened = solder_member::open_locked(dir_lock, options)?.with_board_tls(board_keys);
     opened.check_board_tls()?;
     let peer_options = options::peer_options(tls, &opened);
     let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;

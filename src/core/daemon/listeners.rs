@@ -11,10 +11,10 @@ use solder_api::{
     Api, Frontend, poll_after_scrapes, serve_board_calls, watch_revocations, watch_wear,
 };
 use solder_base::system::{is_own_address, local_server};
-use solder_cluster::member::{Cluster, Member, RunningMember};
 use solder_config::{ListenUrl, Settings};
 use solder_http::{HttpServer, Listener};
 use solder_mdns::Announcer;
+use solder_member::{Cluster, Member, RunningMember};
 
 use super::alerts::AlertTask;
 use super::component::{Bound, Components, Server};

@@ -1,15 +1,14 @@
 //! Converts the settings into the options of the peer transport, the HTTP server and the API.
 
-use solder_cluster::member;
-use solder_cluster::startup::MemberIds;
 use solder_config::Settings;
+use solder_engine::options::MemberIds;
 
 use super::storage;
 
 /// The options for connections to peers.
 pub(super) fn peer_options(
     tls: Option<solder_peer::Tls>,
-    opened: &member::OpenedMember,
+    opened: &solder_event_loop::OpenedMember,
 ) -> solder_peer::Options {
     let MemberIds { cluster, member, incarnation } = opened.ids();
     solder_peer::Options {
@@ -41,7 +40,7 @@ pub(super) fn http_options(
 pub(super) fn api_options(settings: &Settings) -> solder_api::Options {
     // Valid settings have at least one client URL.
     let first_client_url =
-        member::client_urls(&settings.clients.advertise_client_urls).swap_remove(0);
+        solder_member::client_urls(&settings.clients.advertise_client_urls).swap_remove(0);
 
     solder_api::Options {
         request_bytes_max: settings.api.request_bytes_max,

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::Revision;
-use solder_cluster::member::Member;
 use solder_config::{Dialect, Settings};
+use solder_member::Member;
 
 use super::service_status::ServiceStatus;
 use super::{notify, resources, stack};

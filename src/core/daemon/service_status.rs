@@ -7,7 +7,7 @@ use std::rc::Rc;
 use solder_base::system::local_server::NOT_SERVING_PREFIX;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
-use solder_cluster::member::Member;
+use solder_member::Member;
 
 use super::notify;
 

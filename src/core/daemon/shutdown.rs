@@ -14,9 +14,9 @@ use std::rc::Rc;
 use futures_lite::future;
 use solder_base::blocking::unblock;
 use solder_base::signal::returning;
-use solder_cluster::member::FatalError;
-use solder_cluster::startup::Departure;
 use solder_config::Settings;
+use solder_datadir::offline::Departure;
+use solder_engine::FatalError;
 
 use super::component::{self, Components, Running};
 use super::signals::{self, StopSignal};

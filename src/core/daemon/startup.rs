@@ -10,12 +10,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use solder_client::rpc::Condition;
-use solder_cluster::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
-use solder_cluster::join::{
-    self, Discovery, FounderState, JoinOptions, JoinUrl, JoinedUrl, KeyOrigin,
-};
-use solder_cluster::startup::check_identity;
 use solder_config::{Settings, member_options};
+use solder_datadir::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
+use solder_datadir::offline::check_identity;
+use solder_join::{Discovery, FounderState, JoinOptions, JoinUrl, JoinedUrl, KeyOrigin};
 use solder_peer::{PeerListener, PeerUrl, Tls, TlsIdentity};
 
 use super::error::ServeError;
@@ -277,7 +275,7 @@ impl DynamicStartup<'_> {
             timeouts: self.options.timing.calls(),
             on_wait: &|reason| self.waiting.set_reason(reason),
         };
-        let joining = Box::pin(join::join_cluster(join_options, &mut keys));
+        let joining = Box::pin(solder_join::join_cluster(join_options, &mut keys));
         let joined = self.waiting.serve_during(joining)?;
 
         self.options.membership.replaces.clone_from(&settings.cluster.replaces);

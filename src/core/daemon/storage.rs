@@ -11,9 +11,9 @@ use solder_base::system::{
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{LAZYTIME_OFF, STORAGE_UNSAFE};
-use solder_cluster::board::durable_dirs;
-use solder_cluster::member::Member;
 use solder_config::Settings;
+use solder_datadir::board::durable_dirs;
+use solder_member::Member;
 
 /// The file whose file system is examined. Every locked data directory has it.
 const LOCK_FILE: &str = "LOCK";

@@ -7,9 +7,9 @@ use std::{env, fs};
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OTHER_DATA_DIR;
-use solder_cluster::board;
-use solder_cluster::startup::find_store_use;
 use solder_config::{Sections, Settings};
+use solder_datadir::board;
+use solder_datadir::offline::find_store_use;
 
 use crate::DEMO_PID_VAR;
 

@@ -1,9 +1,9 @@
 //! Collects the warnings about this board's setup that `solder status` shows.
 
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::board::Bootstrap;
-use solder_cluster::member::Member;
 use solder_config::Settings;
+use solder_datadir::board::Bootstrap;
+use solder_member::Member;
 
 use super::{Components, profile, storage, stray_data_dir};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_cluster::board::store_crashes;
-use solder_cluster::member::{self, Member};
+use solder_datadir::board::store_crashes;
+use solder_member::Member;
 
 use super::notify;
 
@@ -46,7 +46,7 @@ pub(super) async fn run_while_waiting() {
 /// thirds of the watchdog timeout, counted from when the thread was last probed.
 fn stall_limit(interval: Duration) -> Duration {
     let watchdog_timeout = interval * 2;
-    watchdog_timeout * 2 / 3 + member::PING_INTERVAL
+    watchdog_timeout * 2 / 3 + solder_engine::PING_INTERVAL
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     fn idle_threads_never_count_as_stalled() {
         for seconds in [1, 30] {
             let interval = Duration::from_secs(seconds) / 2;
-            assert!(stall_limit(interval) > member::PING_INTERVAL);
+            assert!(stall_limit(interval) > solder_engine::PING_INTERVAL);
         }
     }
 

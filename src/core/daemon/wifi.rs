@@ -27,7 +27,7 @@ use solder_base::blocking::unblock;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::WIFI_POWER_SAVING;
-use solder_cluster::member::Member;
+use solder_member::Member;
 
 /// Also the delay of the first check, because the Wi-Fi driver may load after Solder has started.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

@@ -8,7 +8,7 @@
 //! | `LinkTest`, `LinkReport` | find out which members can reach each other | its caller |
 //!
 //! A new call between members does not belong here. It is a topic (`board_calls` in
-//! `solder_cluster`).
+//! `solder_member`).
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};

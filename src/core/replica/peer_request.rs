@@ -5,7 +5,7 @@
 //! The order of variants and fields is part of the wire format.
 //!
 //! A new call between members does not belong here. It is a topic (`board_calls` in
-//! `solder_cluster`).
+//! `solder_member`).
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{LeaseId, NodeId};

@@ -11,7 +11,7 @@ use std::path::Path;
 use solder_base::types::Bytes;
 use solder_cli_base::CliResult;
 use solder_cli_base::systemd::RUNTIME_DIR;
-use solder_cluster::board;
+use solder_datadir::board;
 use solder_device_logic::controller::{OffOverride, SavedOutputs, SavedState};
 use solder_device_logic::{BoardList, DeviceName, KeyPart};
 use solder_device_runtime::states_in_memory;

@@ -14,8 +14,8 @@ use solder_cli::{Format, Output, Printer, Report, crash, sections};
 use solder_cli_base::systemd::config_copy::{self, ConfigCopy};
 use solder_cli_base::systemd::next_start;
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_cluster::board::is_in_use;
 use solder_config::{Flags, ProgramSettings};
+use solder_datadir::board::is_in_use;
 use solder_device_logic::Level;
 use solder_device_runtime::{
     DeviceSettings, HardwareError, HardwareKind, drive_named_to_safe_levels, drive_to_safe_levels,

@@ -13,8 +13,8 @@ use solder_cli::Session;
 use solder_cli_base::systemd::Unit;
 use solder_cli_base::{CliResult, store};
 use solder_client::client::{Client, Endpoint, Options};
-use solder_cluster::board::record::BoardName;
 use solder_config::Settings;
+use solder_datadir::board::record::BoardName;
 use solder_device_logic::{BoardList, Overview};
 
 use super::error::DefineError;

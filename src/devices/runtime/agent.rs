@@ -20,13 +20,13 @@ use smol::channel::Sender;
 use solder_base::blocking::unblock;
 use solder_base::signal::{Job, finished, first_finished, sleep_until, within};
 use solder_base::types::{LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
-use solder_cluster::board::record;
-use solder_cluster::member::Cluster;
+use solder_datadir::board::record;
 use solder_device_logic::controller::{
     Changes, Config, Controller, Dimming, Effect, Guards, KnownOutputs, LeftOnOutputs, ReportCheck,
     RestartCounts, Restarts, SavedOutputs, SavedState,
 };
 use solder_device_logic::{BoardList, DeviceBugs, EffectError, Failure, KeyRow, Level};
+use solder_member::Cluster;
 use solder_program_runner::{Program, ProgramRunner};
 
 use super::capacity::{CapacityMonitor, DeviceCounts};

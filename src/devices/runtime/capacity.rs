@@ -4,7 +4,7 @@
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::CAPACITY_EXCEEDED;
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 /// How many devices and rules one board has, or may have. Wires and schedules count as rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

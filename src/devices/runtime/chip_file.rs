@@ -11,7 +11,7 @@
 use std::path::Path;
 
 use solder_base::blocking::unblock;
-use solder_cluster::board::record::CHIPS;
+use solder_datadir::board::record::CHIPS;
 
 use super::agent::DeviceAgent;
 use super::hardware::ChipBindings;

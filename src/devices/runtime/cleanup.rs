@@ -12,9 +12,9 @@ use async_io::Timer;
 use solder_base::blocking::unblock;
 use solder_base::types::txn::delete;
 use solder_base::types::{Error, KeyRange, TxnRequest};
-use solder_cluster::board::record::RULES;
-use solder_cluster::member::Cluster;
+use solder_datadir::board::record::RULES;
 use solder_device_logic::{BoardList, DeviceName, KeyPart};
+use solder_member::Cluster;
 
 use super::deleted_outputs::DeletedOutputs;
 

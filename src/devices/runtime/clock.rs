@@ -13,10 +13,10 @@ use solder_base::blocking::unblock;
 use solder_base::logging;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::conditions::CLOCK_NOT_SET;
-use solder_cluster::clock;
-use solder_cluster::member::Cluster;
+use solder_datadir::clock;
 use solder_device_logic::controller::WallClock;
 use solder_device_logic::{Calendar, Location};
+use solder_member::Cluster;
 
 use super::settings::DeviceSettings;
 

@@ -24,9 +24,9 @@ use solder_base::blocking::unblock;
 use solder_base::system::act_as_owner;
 use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Error, KeyRange, NodeId, Revision, TxnOp, TxnRequest};
-use solder_cluster::board::record::DEFINED;
-use solder_cluster::member::Cluster;
+use solder_datadir::board::record::DEFINED;
 use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow, reserves};
+use solder_member::Cluster;
 
 use super::key_reader::key_row;
 use super::settings::DeviceConfig;

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use solder_base::types::{Bytes, Error, LeaseId, Revision};
-use solder_cluster::member::Cluster;
 use solder_device_logic::controller::Controller;
 use solder_device_logic::{
     DeviceName, KeyPart, KeyRow, is_token_lease, lease_of_token, token_of_client,
 };
+use solder_member::Cluster;
 
 use super::gateway::{Previous, restore_previous};
 

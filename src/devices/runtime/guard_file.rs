@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use solder_cluster::board::record::{CheckedFile, FileError, GUARDS};
+use solder_datadir::board::record::{CheckedFile, FileError, GUARDS};
 use solder_device_logic::controller::{Guard, Guards};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow, remember_units};
 

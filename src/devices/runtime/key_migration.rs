@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::blocking::unblock;
 use solder_base::types::{Error, Revision};
-use solder_cluster::member::Cluster;
 use solder_device_logic::{DeviceName, KeyPart, KeyRow, reserves};
+use solder_member::Cluster;
 
 use super::key_reader::{KeyReader, key_row};
 use super::program_file::{self, Checksums, argument_checksums};

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use solder_base::key_limits::KeyProblem;
 use solder_base::types::{Error, KeyRange, Revision};
-use solder_cluster::member::{Cluster, WatchStream, into_events};
 use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyRow};
+use solder_event_loop::WatchStream;
+use solder_member::{Cluster, into_events};
 use solder_mvcc::store::{RecordRef, RevRecord};
 
 use super::ended_tokens::has_ended;

@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{OUTPUTS_KEPT, WRITES_LOST};
-use solder_cluster::board::record::{self, CheckedFile};
-use solder_cluster::member::Cluster;
+use solder_datadir::board::record::{self, CheckedFile};
 use solder_device_logic::controller::{Changes, Kept, KnownOutput, KnownOutputs};
+use solder_member::Cluster;
 
 use super::agent::DeviceAgent;
 use super::encoded_map::{EncodedMap, json_with};

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use solder_base::system::{act_as_owner, create_private, sync_directory};
-use solder_cluster::board::record::{self, CheckedFile, Kind};
+use solder_datadir::board::record::{self, CheckedFile, Kind};
 
 /// One fact, which is true if its file exists. All methods block.
 pub struct Marker {

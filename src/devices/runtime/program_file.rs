@@ -12,7 +12,7 @@ use std::io;
 use std::path::Path;
 
 use solder_base::tls::sha256;
-use solder_cluster::board::record;
+use solder_datadir::board::record;
 
 use super::hardware::{SensorConfig, SensorSource};
 use super::settings::{DeviceConfig, HardwareKind};

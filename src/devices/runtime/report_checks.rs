@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use solder_base::signal::{join_all, within};
 use solder_base::types::{Error, NodeId};
-use solder_cluster::member::{BoardCallError, Cluster};
 use solder_device_logic::controller::{CheckResult, GracePeriods, ReportCheck};
+use solder_member::Cluster;
+use solder_replica::BoardCallError;
 
 use super::AgentHandle;
 

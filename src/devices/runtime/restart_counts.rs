@@ -13,8 +13,8 @@ use std::{env, io};
 
 use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::scaled_timeout;
-use solder_cluster::board::record;
-use solder_cluster::clock::uptime;
+use solder_datadir::board::record;
+use solder_datadir::clock::uptime;
 use solder_device_logic::controller::{RestartCounts, Restarts};
 
 pub(super) fn read(data_dir: &Path) -> io::Result<RestartCounts> {

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use solder_base::types::scaled_timeout;
-use solder_cluster::board::record::RULES;
+use solder_datadir::board::record::RULES;
 use solder_device_logic::controller::{FIRST_HOLD, Guards, Restarts, SavedOutputs, SavedState};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 

@@ -17,7 +17,7 @@ use log::Level;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, KeyRev, LeaseId, scaled_timeout};
-use solder_cluster::board::record::{FileError, RULES};
+use solder_datadir::board::record::{FileError, RULES};
 use solder_device_logic::{DeviceName, KeyPart, KeyRow, is_token_lease};
 
 use super::agent::DeviceAgent;

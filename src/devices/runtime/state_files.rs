@@ -30,8 +30,8 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_base::system::runtime_directory;
-use solder_cluster::board;
-use solder_cluster::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
+use solder_datadir::board;
+use solder_datadir::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
 use solder_device_logic::controller::{Changes, LeftOnOutputs, SavedOutputs, SavedState};
 
 use super::encoded_map::{EncodedMap, json_with};

@@ -10,9 +10,9 @@ use async_io::Timer;
 use solder_base::logging::RateLimit;
 use solder_base::types::{Backoff, Bytes, Error, KeyRange, scaled_timeout};
 use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
-use solder_cluster::member::{Cluster, StartedMember};
 use solder_device_logic::controller::{is_relevant, remote_inputs_of};
 use solder_device_logic::{BoardList, DeviceName, KeyPart, KeyRow};
+use solder_member::{Cluster, StartedMember};
 
 use super::deleted_outputs::DeletedOutputs;
 use super::ended_tokens;

@@ -26,11 +26,11 @@ use solder_base::key_limits::KeyProblem;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::time_slice::TimeSlice;
 use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
-use solder_cluster::member::Cluster;
 use solder_device_logic::controller::{Changes, Cursor};
 use solder_device_logic::{
     ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, KeyRow, Report,
 };
+use solder_member::Cluster;
 use solder_mvcc::store::RevRecord;
 
 use super::gateway::{CommandLease, TicketIssuer};

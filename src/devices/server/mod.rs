@@ -8,11 +8,13 @@ mod safe_levels;
 #[cfg(feature = "gpio")]
 mod tasks;
 
+#[cfg(feature = "gpio")]
+use solder_base::signal::Boxed;
 use solder_client::rpc::Condition;
 use solder_config::Settings;
 use solder_daemon::{Bound, Component, ServeError};
 #[cfg(feature = "gpio")]
-use {solder_base::signal::Boxed, solder_cluster::member::Member};
+use solder_member::Member;
 
 use crate::Devices;
 

@@ -1,10 +1,10 @@
 //! Keeps outputs off while the board cannot serve, or is no longer a member.
 
 use solder_base::blocking::unblock;
-use solder_cluster::member::Member;
 use solder_config::Settings;
 use solder_device_logic::Level;
 use solder_device_runtime::{HardwareError, Marker, find_abandoned_outputs};
+use solder_member::Member;
 
 use crate::settings::HasDevices as _;
 

@@ -14,7 +14,6 @@ use solder_base::blocking::unblock;
 use solder_base::signal::Boxed;
 use solder_base::system::listen_freebind;
 use solder_client::rpc::conditions;
-use solder_cluster::member::Cluster;
 use solder_config::Settings;
 use solder_daemon::{Bound, Executor, ReloadRefusal, Running, ServeError, Server};
 use solder_device_runtime::pigpio::{self, PinBackend, RemoteBoard};
@@ -22,6 +21,7 @@ use solder_device_runtime::{
     AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, RetireError, View,
     delete_published_keys,
 };
+use solder_member::Cluster;
 
 use super::mqtt::MqttTask;
 use super::safe_levels::{log_safe_levels, make_outputs_safe};

@@ -2,7 +2,7 @@
 //! because every board stores the keys of the other boards' devices.
 
 use solder_base::types::Bytes;
-use solder_cluster::board::DeviceKeys;
+use solder_datadir::board::DeviceKeys;
 use solder_device_logic::controller::is_automatic_cause;
 use solder_device_logic::{Action, Automation, DEVICES, DeviceName, KeyPart, Level};
 

@@ -19,12 +19,12 @@ mod resolved;
 #[cfg(feature = "gpio")]
 mod table;
 
-use solder_cluster::board::DeviceKeys;
 #[cfg(feature = "gpio")]
 use solder_config::Settings;
 use solder_config::{
     BoardFacts, ConfigError, ExtensionSettings, Key, Section, SettingsReader, Stage, TableKind,
 };
+use solder_datadir::board::DeviceKeys;
 
 #[cfg(feature = "gpio")]
 pub use self::{

@@ -4,9 +4,9 @@
 use solder_api::Api;
 use solder_api::auth::Caller;
 use solder_api::codec::{ApiError, ApiResult, Code};
+use solder_auth::Need;
 use solder_base::types::KeyRange;
-use solder_cluster::auth::Need;
-use solder_cluster::member::Member;
+use solder_member::Member;
 use solder_service_runtime::{CheckState, InstanceId, ServicesHandle};
 
 /// The request is `[SERVICE, ID]`, and the response is a list of [`CheckState`].

@@ -7,11 +7,12 @@ use solder_api::codec::text::{self};
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, query};
 use solder_api::lists::{List, ListBody, ListKind};
 use solder_api::{Api, Credentials, ExtensionRoute};
+use solder_auth::Need;
 use solder_base::signal::{Boxed, within};
 use solder_base::types::{Error, NodeId};
-use solder_cluster::auth::Need;
-use solder_cluster::member::{Member, MemberInfo};
+use solder_engine::MemberInfo;
 use solder_http::{Closed, Exchange, RequestClass, ResponseHead};
+use solder_member::Member;
 use solder_service_runtime::consul::{
     Body, Consul, ConsulError, Membership, Outcome, Reply, Request, Response,
 };

@@ -16,8 +16,8 @@ use solder_api::auth::Caller;
 use solder_api::codec::text::{bad_request, json_text, missing, read_text, send_line};
 use solder_api::codec::{ApiError, ApiResult, HandlerResult, query};
 use solder_api::lists::{List, ListKind};
+use solder_auth::Need;
 use solder_base::types::KeyRange;
-use solder_cluster::auth::Need;
 use solder_http::{Exchange, decode_path};
 use solder_service_runtime::{
     DrainError, InstanceId, Query, SERVICES_PREFIX, singletons_on, validate_name,

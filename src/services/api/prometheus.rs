@@ -5,7 +5,7 @@ use solder_api::auth::Caller;
 use solder_api::codec::text::send_json_line;
 use solder_api::codec::{HandlerResult, query};
 use solder_api::lists::List;
-use solder_cluster::auth::Need;
+use solder_auth::Need;
 use solder_http::Exchange;
 use solder_service_runtime::Query;
 use solder_service_runtime::views::prometheus::{Scraper, board_targets, service_targets};

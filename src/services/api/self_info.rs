@@ -22,11 +22,12 @@ use solder_api::calls::next_while_connected;
 use solder_api::codec::text::{self, bad_request, text_head};
 use solder_api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
 use solder_api::lists::{List, ListKind};
+use solder_auth::Need;
 use solder_base::types::{Error, KeyRange, Revision};
-use solder_cluster::auth::Need;
-use solder_cluster::board::{addresses, distinct};
-use solder_cluster::member::{WatchId, changes_after, into_events};
+use solder_datadir::board::{addresses, distinct};
 use solder_http::{Closed, Exchange, decode_path};
+use solder_member::{changes_after, into_events};
+use solder_mvcc::watch::WatchId;
 use solder_service_runtime::views::listing;
 use solder_service_runtime::{Query, SERVICES_PREFIX, parse_instance_key};
 

@@ -16,9 +16,9 @@ use solder_api::auth::Caller;
 use solder_api::codec::text::{bad_request, missing, read_text, send_line};
 use solder_api::codec::{ApiResult, HandlerResult, query};
 use solder_api::lists::{List, ListKind};
+use solder_auth::Need;
 use solder_base::types::KeyRange;
 use solder_client::internal::REGISTRANT_HEADER;
-use solder_cluster::auth::Need;
 use solder_http::Exchange;
 use solder_service_runtime::views::{SHORT_LIST_INSTANCES_MAX, listing};
 use solder_service_runtime::{

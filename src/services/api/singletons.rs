@@ -5,8 +5,8 @@ use solder_api::Api;
 use solder_api::auth::Caller;
 use solder_api::codec::{ApiResult, HandlerResult, query};
 use solder_api::lists::{List, ListKind};
+use solder_auth::Need;
 use solder_base::types::{Error, KeyRange};
-use solder_cluster::auth::Need;
 use solder_http::Exchange;
 use solder_service_runtime::{SingletonState, singletons};
 

@@ -18,7 +18,9 @@ use futures_lite::future::{or, pending};
 use solder_base::signal::{Job, finished};
 use solder_base::types::reserved::{DRAINED_NAMES_PREFIX, DRAINS_PREFIX};
 use solder_base::types::{Bytes, DeleteRangeRequest, Error, KeyRange, NodeId, PutRequest, TxnOp};
-use solder_cluster::member::{Cluster, SharedEvent, WatchStream, into_events};
+use solder_engine::SharedEvent;
+use solder_event_loop::WatchStream;
+use solder_member::{Cluster, into_events};
 use solder_mvcc::store::RevRecord;
 
 use super::names::{decode_id, encode_id, parse_member};

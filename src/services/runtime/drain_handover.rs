@@ -15,8 +15,8 @@ use async_io::Timer;
 use solder_base::blocking::unblock;
 use solder_base::types::reserved::{DRAINED_NAMES_PREFIX, DRAINS_PREFIX};
 use solder_base::types::{Error, KeyRange, NodeId, TxnOp};
-use solder_cluster::board::{self, record};
-use solder_cluster::member::Cluster;
+use solder_datadir::board::{self, record};
+use solder_member::Cluster;
 
 use crate::RestoredDrains;
 use crate::drain::{DrainTable, DrainTarget, name_key, set_key};

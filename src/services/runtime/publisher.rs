@@ -26,7 +26,7 @@ use solder_base::types::{
     DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, Revision, TxnOp, scaled_timeout,
 };
 use solder_client::rpc::conditions::SERVICES_NOT_RUNNING;
-use solder_cluster::member::{Cluster, LeaseOutcome, OwnLease};
+use solder_member::{Cluster, LeaseOutcome, OwnLease};
 use solder_mvcc::store::RecordRef;
 
 use super::names::{InstanceId, REGISTRATION_PREFIXES, parse_registration_key};

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{ClusterId, NodeId};
-use solder_cluster::board::{self, record};
+use solder_datadir::board::{self, record};
 use solder_mvcc::store::RevRecord;
 use solder_replica::snapshot::{self, InternalKey, InternalKeys, Replay};
 

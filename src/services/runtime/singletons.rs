@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use solder_base::types::reserved::DRAINS_PREFIX;
 use solder_base::types::{Bytes, Error, KeyRange, NodeId, Revision};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 use solder_mvcc::store::{RecordRef, RevRecord};
 
 use crate::drain::DrainTarget;

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use futures_lite::FutureExt as _;
 use smol::Task;
 use solder_base::signal::{Boxed, Signal};
-use solder_cluster::member::Cluster;
 use solder_config::Settings;
 use solder_daemon::{
     Bound, Component, Executor, Running, ServeError, Server, return_free_pages_after,
 };
+use solder_member::Cluster;
 use solder_service_runtime::dns::{self, DnsBindError, DnsSockets};
 use solder_service_runtime::{Catalog, HealthyNames, ServicesHandle};
 

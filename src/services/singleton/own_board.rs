@@ -7,7 +7,7 @@ use solder_base::signal::{join_all, within};
 use solder_base::system::{host_name, is_own_address};
 use solder_client::client::{Client, ClientError, Endpoint};
 use solder_client::rpc::{Member, MemberListResponse};
-use solder_cluster::board::service_address;
+use solder_datadir::board::service_address;
 
 /// A name server that hangs must not keep the board out of the lock's queue.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);

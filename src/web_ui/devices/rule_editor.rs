@@ -7,8 +7,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use solder_api::codec::text::{read_json, send_json};
+use solder_auth::Need;
 use solder_base::types::{KeyRange, LeaseId, Revision, TxnOp};
-use solder_cluster::auth::Need;
 use solder_device_logic::{
     Automation, DeviceName, DeviceState, Edit, KeyPart, OutputKey, Overview, Plan, Rule,
     RuleCondition,

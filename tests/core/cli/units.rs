@@ -3,8 +3,7 @@
 
 use std::fs;
 
-use solder_cluster::access::issue_unit_token;
-use solder_cluster::auth::Scope;
+use solder_auth::{Scope, issue_unit_token};
 use tempfile::TempDir;
 use test_support::http::Connection;
 use test_support::{Cli, Cluster, Process, Server, assert_contains, require, wait};

@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use solder_cluster::board::AutoCompaction;
 use solder_config::{DiskSpace, HostInfo, Profile, Settings};
+use solder_engine::options::AutoCompaction;
 use test_support::golden;
 
 use super::{

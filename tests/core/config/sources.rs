@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use solder_cluster::board::AutoCompaction;
 use solder_config::{Flags, Settings};
+use solder_engine::options::AutoCompaction;
 use test_support::{assert_contains, golden, repo_path};
 
 use super::{ConfigFile, check_config_report, fake_host_with_env, resolve, settings_for_flags};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use solder_base::logging;
-use solder_cluster::board::AutoCompaction;
+use solder_engine::options::AutoCompaction;
 use test_support::assert_contains;
 
 use super::{parser, settings_for_flags};

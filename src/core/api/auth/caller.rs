@@ -3,8 +3,7 @@
 use std::cell::Cell;
 use std::fmt;
 
-use solder_cluster::access::TokenGrant;
-use solder_cluster::auth::Need;
+use solder_auth::{Need, TokenGrant};
 
 use super::user_session::UserSession;
 use crate::codec::ApiError;

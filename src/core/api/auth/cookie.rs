@@ -1,7 +1,7 @@
 //! Parses the web UI's cookies, which hold either an access token or a user's login token.
 
+use solder_auth::Credential;
 use solder_base::types::reserved::BROWSER_PREFIX;
-use solder_cluster::auth::Credential;
 use solder_http::Requester;
 
 pub const TOKEN_COOKIE: &str = "solder";

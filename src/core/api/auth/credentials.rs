@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Instant;
 
+use solder_auth::Credential;
 use solder_base::types::AuthError;
-use solder_cluster::auth::Credential;
 use solder_http::{Closed, Exchange, Requester, ResponseHead};
 
 use super::cookie::{DELETE_TOKEN_COOKIE, token_cookie};

@@ -20,14 +20,13 @@
 //! `authenticate` identifies a client without a valid credential as `Principal::Unauthenticated`
 //! instead of rejecting it. Some calls need no credential, and each kind of call has its own error.
 
+use solder_auth::{CONSOLE, Credential, Login, UNIT_SCHEME, is_basic, parse_basic, parse_bearer};
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
 use solder_client::rpc::{
     AuthUserChangePasswordRequest, AuthenticateRequest, LeaseGrantRequest, LeaseRevokeRequest,
     LockRequest,
 };
-use solder_cluster::access::{CONSOLE, Login, UNIT_SCHEME};
-use solder_cluster::auth::{Credential, is_basic, parse_basic, parse_bearer};
 use solder_http::Requester;
 
 use super::caller::{Caller, Principal};

@@ -16,12 +16,11 @@ use std::time::{Duration, Instant, SystemTime};
 use async_io::Timer;
 use futures_lite::future::{block_on, or};
 use smol::channel::{Receiver, Sender, TrySendError, bounded};
+use solder_auth::{Jwt, JwtCache, Login, LoginLimiter, PasswordCache, password};
 use solder_base::secret::random_secret;
 use solder_base::system;
 use solder_base::tls::Clock;
 use solder_base::types::{AuthError, PasswordHash};
-use solder_cluster::access::Login;
-use solder_cluster::auth::{self, Jwt, JwtCache, LoginLimiter, PasswordCache, password};
 
 use super::user_session::{Expiry, UserSession};
 use crate::Api;
@@ -48,7 +47,7 @@ struct HashQueues {
 
 /// The state for checking passwords and tokens, shared by all requests.
 pub struct PasswordChecker {
-    options: auth::Options,
+    options: solder_auth::Options,
     /// `None` if the server issues etcd's "simple" tokens, which it keeps in memory, instead of
     /// JWTs.
     jwt: Option<Arc<Jwt>>,
@@ -62,7 +61,7 @@ pub struct PasswordChecker {
 }
 
 impl PasswordChecker {
-    pub(crate) fn new(options: auth::Options) -> PasswordChecker {
+    pub(crate) fn new(options: solder_auth::Options) -> PasswordChecker {
         let jwt =
             options.jwt.as_ref().map(|keys| Jwt::new(keys).expect("the settings were checked"));
 

@@ -20,8 +20,8 @@
 //!
 //! `authorize` passes the decision to `token_rights` or `user_roles`.
 
+use solder_auth::Need;
 use solder_base::types::{Bytes, KeyRange, LeaseId, RangeEnd};
-use solder_cluster::auth::Need;
 
 use super::caller::{Caller, Principal};
 use super::requirements::{LeaseAccess, Needs, UserRule};

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
+use solder_auth::Need;
 use solder_base::types::{Bytes, KeyRange, LeaseId};
-use solder_cluster::auth::Need;
 
 /// All permissions that one request needs.
 #[derive(Debug, Default)]

@@ -1,10 +1,9 @@
 //! Decides whether an access token permits a request. A token is *limited* unless it may write all
 //! keys.
 
+use solder_auth::{Need, Rights, TokenGrant};
 use solder_base::types::{AuthError, Error};
-use solder_cluster::access::TokenGrant;
-use solder_cluster::auth::{Need, Rights};
-use solder_cluster::member::Authority;
+use solder_event_loop::Authority;
 
 use super::requirements::Needs;
 use crate::Api;

@@ -4,9 +4,9 @@
 //! a put of `a` with a lease that already holds `b` needs write permission for both keys. An error
 //! message may name only `a`.
 
+use solder_auth::Need;
 use solder_base::types::{AuthError, AuthState};
-use solder_cluster::auth::Need;
-use solder_cluster::member::Authority;
+use solder_event_loop::Authority;
 
 use super::permission::describe_range;
 use super::requirements::{LeaseAccess, Needs, UserRule};

@@ -6,10 +6,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use solder_auth::{Login, Need};
 use solder_base::types::{AuthError, AuthState};
-use solder_cluster::access::Login;
-use solder_cluster::auth::Need;
-use solder_cluster::clock;
+use solder_datadir::clock;
 
 use super::requirements::{Needs, UserRule};
 use super::user_roles::{check_need, check_rule};

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_auth::{AccessTokenInfo, Rights, Scope};
 use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
-use solder_cluster::access::AccessTokenInfo;
-use solder_cluster::auth::{Rights, Scope};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
 use crate::codec::text::bad_request;

@@ -7,8 +7,10 @@
 use solder_base::input::Url;
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
-use solder_cluster::board::is_local_url;
-use solder_cluster::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo};
+use solder_datadir::board::is_local_url;
+use solder_engine::MemberInfo;
+use solder_event_loop::ClusterSettingsChange;
+use solder_member::ClusterSettings;
 
 use super::{Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, UnaryHandler, invite};
 use crate::codec::Code;
@@ -357,7 +359,7 @@ fn parse_peer_urls(requested: &[String]) -> ApiResult<Vec<String>> {
 /// Accepts `http://host:port` without a path. etcd also accepts Unix sockets, but Solder's members
 /// cannot use them.
 fn is_peer_url(url: &str) -> bool {
-    !url.ends_with('/') && member::is_peer_url(url)
+    !url.ends_with('/') && solder_event_loop::is_peer_url(url)
 }
 
 #[cfg(test)]

@@ -8,12 +8,11 @@ use solder_base::types::{
     PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp, TxnRequest,
 };
 use solder_client::rpc::{self, CompareOperand, CompareTarget, RequestOp};
-use solder_cluster::member;
 use solder_mvcc::store::{self, RecordRef, RevRecord};
 
 use crate::codec::{ApiError, ApiResult};
 
-pub(crate) fn header(header: member::Header) -> rpc::ResponseHeader {
+pub(crate) fn header(header: solder_member::Header) -> rpc::ResponseHeader {
     rpc::ResponseHeader {
         cluster_id: header.cluster.0,
         member_id: header.member.0,

@@ -9,10 +9,12 @@ use std::collections::VecDeque;
 use futures_lite::future;
 use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision, limits};
 use solder_client::rpc::{self, LeaderKey};
-use solder_cluster::member::{WatchId, WatchMessage, WatchRequest, WatchStream, into_events};
-use solder_cluster::recipes;
+use solder_engine::WatchMessage;
+use solder_event_loop::WatchStream;
 use solder_http::Backpressure;
+use solder_member::{into_events, recipes};
 use solder_mvcc::store::RevRecord;
+use solder_mvcc::watch::{WatchId, WatchRequest};
 
 use super::queue::{self, QueueEntry};
 use super::{

@@ -5,7 +5,7 @@
 
 use solder_base::types::limits;
 use solder_client::rpc;
-use solder_cluster::join::{InvitationInfo, InvitationOptions, JoinRole};
+use solder_join::{InvitationInfo, InvitationOptions, JoinRole};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
 

@@ -11,14 +11,15 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use ring::digest::{Context, SHA256};
+use solder_auth::CONSOLE;
 use solder_base::time_slice::TimeSlice;
 use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Bytes, Error, KeyRange, NodeId, Revision,
 };
 use solder_client::rpc::{self, DowngradeAction};
-use solder_cluster::access::CONSOLE;
-use solder_cluster::member::{SnapshotScope, Status};
+use solder_member::Status;
 use solder_mvcc::store::RevisionHash;
+use solder_replica::snapshot::SnapshotScope;
 
 use super::{
     Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, StreamHandler, StreamingCall,

@@ -31,9 +31,9 @@ mod watch;
 
 use std::pin::Pin;
 
+use solder_auth::Need;
 use solder_client::internal::schema::Schema;
 use solder_client::rpc::{self, Call, StreamCall, Target, Value};
-use solder_cluster::auth::Need;
 use solder_http::Closed;
 
 pub(crate) use self::convert::{alarm_type, header};

@@ -7,7 +7,7 @@ use futures_lite::future::or;
 use smol::lock::{Semaphore, SemaphoreGuard};
 use solder_base::signal::finished;
 use solder_base::types::{Bytes, Command, Error, LeaseId, Revision};
-use solder_cluster::recipes::{self, AcquireError, Contender};
+use solder_member::recipes::{self, AcquireError, Contender};
 
 use super::{
     Api, ApiError, ApiResult, Caller, HandlerError, HandlerResult, LeaseAccess, Need, Needs,

@@ -8,10 +8,9 @@
 //! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be
 //! used to add a board, and every board holds all data.
 
+use solder_auth::{Credential, Login, password};
 use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
 use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
-use solder_cluster::access::Login;
-use solder_cluster::auth::{Credential, password};
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
 use crate::codec::Code;

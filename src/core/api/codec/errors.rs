@@ -5,13 +5,13 @@ use std::fmt::Display;
 use std::mem;
 use std::time::Duration;
 
+use solder_auth::AccessError;
 use solder_base::types::{AuthError, Error, UNKNOWN_OUTCOME, append_reason, limits};
 use solder_client::internal::ErrorClass;
 use solder_client::rpc::{self, ParseError};
-use solder_cluster::access::AccessError;
-use solder_cluster::certificates::RenewalError;
-use solder_cluster::join::InviteError;
 use solder_http::{BodyError, Closed};
+use solder_join::InviteError;
+use solder_join::certificates::RenewalError;
 
 const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 

@@ -36,9 +36,9 @@ mod tokens;
 
 use std::time::Duration;
 
+use solder_auth::Need;
 use solder_base::types::{Error, limits};
-use solder_cluster::auth::Need;
-use solder_cluster::member::Authority;
+use solder_event_loop::Authority;
 use solder_http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
 
 use self::error::{DiscoveryError, DiscoveryResult, V2Error, V2ErrorKind};

@@ -1,7 +1,8 @@
 //! Long polling for the next member of a token. A watch only wakes the task. The result is always
 //! read from the store, so past and future indexes are handled the same way.
 
-use solder_cluster::member::{WatchId, WatchRequest, WatchUpdate};
+use solder_engine::WatchUpdate;
+use solder_mvcc::watch::{WatchId, WatchRequest};
 
 use super::{
     Api, ApiError, DiscoveryResult, Exchange, Registry, RegistryNode, Token, document, reply,

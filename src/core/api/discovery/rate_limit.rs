@@ -14,8 +14,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use smol::lock::{Semaphore, SemaphoreGuard};
+use solder_auth::client_network;
 use solder_base::types::limits;
-use solder_cluster::auth::client_network;
 
 /// The maximum number of concurrent token creations. Each one counts the existing tokens before it
 /// writes, so the total limit can be exceeded by this many.

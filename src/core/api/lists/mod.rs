@@ -18,7 +18,7 @@ mod response;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use solder_cluster::auth::{Need, Rights};
+use solder_auth::{Need, Rights};
 use solder_http::Exchange;
 
 pub use self::memory::SharedList;

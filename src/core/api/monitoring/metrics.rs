@@ -13,8 +13,10 @@ use futures_lite::future::zip;
 use solder_base::signal::within;
 use solder_base::types::{KeyRange, NodeId};
 use solder_client::rpc::RelayResponse;
-use solder_cluster::member::{MemberMetrics, PeerMetrics, Status};
+use solder_engine::MemberMetrics;
 use solder_http::{Exchange, ResponseHead, Traffic};
+use solder_member::Status;
+use solder_peer::PeerMetrics;
 
 use crate::auth::Caller;
 use crate::calls::{CallCounters, MethodLabels, MethodStats};

@@ -35,7 +35,7 @@ use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_base::system::BlockDevice;
 use solder_client::rpc;
 use solder_client::rpc::conditions::CARD_WEAR;
-use solder_cluster::board::record::{CheckedFile, WEAR};
+use solder_datadir::board::record::{CheckedFile, WEAR};
 
 use crate::Api;
 

@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use solder_auth::{Need, RunningCommand, UNIT_SCHEME};
 use solder_base::blocking::unblock;
 use solder_base::signal::join_all;
 use solder_base::system::{host_name, is_own_address};
-use solder_cluster::access::{RunningCommand, UNIT_SCHEME};
-use solder_cluster::auth::Need;
 use solder_http::{Exchange, Requester};
 
 use crate::Api;

@@ -15,8 +15,10 @@ use solder_base::logging;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::health::DiskUsage;
-use solder_cluster::member::{MemberInfo, MemberRole, Status};
+use solder_engine::MemberInfo;
+use solder_event_loop::MemberRole;
+use solder_health::DiskUsage;
+use solder_member::Status;
 use solder_replica::autopilot::Contact;
 
 use crate::Api;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future::zip;
 use solder_base::signal::within;
 use solder_base::types::Error;
-use solder_cluster::member::CheckMode;
+use solder_member::CheckMode;
 
 use super::boards::{self, BoardsSnapshot};
 use super::stored;

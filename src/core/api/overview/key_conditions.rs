@@ -1,10 +1,10 @@
 //! Names the keys under an extension's prefix that this board cannot use.
 
+use solder_auth::Need;
 use solder_base::key_limits::{KeyFault, KeyProblem};
 use solder_base::types::KeyRange;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{KEY_IGNORED, KEY_INVALID};
-use solder_cluster::auth::Need;
 
 use crate::Api;
 use crate::auth::Caller;

@@ -12,10 +12,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::BoxedLocal;
+use solder_auth::Need;
 use solder_base::signal::within;
 use solder_base::time_slice::TimeSlice;
 use solder_client::rpc::Condition;
-use solder_cluster::auth::Need;
 
 use super::collect::complete_status;
 use crate::Api;

@@ -26,8 +26,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use serde_json::json;
+use solder_auth::Need;
 use solder_base::signal::Signal;
-use solder_cluster::auth::Need;
 use solder_http::{Closed, Exchange, RequestClass};
 
 pub use self::alerts::send_alerts;

@@ -1,9 +1,9 @@
 //! Reads the parts of a [`ClusterStatus`] that come from keys, as far as the client may read them.
 
+use solder_auth::Need;
 use solder_base::types::{Error, KeyRange, RangeRequest, TASK_ERRORS_PREFIX};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STATUS_INCOMPLETE;
-use solder_cluster::auth::Need;
 use solder_mvcc::store::RecordRef;
 
 use super::anonymous_clients;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_base::types::{KeyRange, KeyRev, LeaseId, RangeRequest, Revision};
-use solder_cluster::member::RangeReader;
+use solder_event_loop::RangeReader;
 use solder_http::Exchange;
 use solder_mvcc::store::RecordRef;
 

@@ -18,7 +18,7 @@
 //!   exist. To receive the remaining events, reconnect with its id.
 
 use solder_base::types::Revision;
-use solder_cluster::member::{SharedEvent, WatchMessage, WatchUpdate};
+use solder_engine::{SharedEvent, WatchMessage, WatchUpdate};
 use solder_http::{Closed, Exchange};
 use solder_mvcc::store::RecordRef;
 
@@ -150,7 +150,7 @@ pub(super) async fn send_event(
 #[cfg(test)]
 mod tests {
     use solder_base::types::{KeyRev, LeaseId};
-    use solder_cluster::member::WatchEvent;
+    use solder_engine::WatchEvent;
     use solder_mvcc::store::RevRecord;
 
     use super::*;

@@ -30,12 +30,12 @@
 //! An error response is one line of text. Unknown parameters are rejected, because a value with a
 //! misspelt `ttl` would otherwise never expire.
 
+use solder_auth::Need;
 use solder_base::input;
 use solder_base::types::{
     Bytes, Command, Compare, DeleteRangeRequest, Error, KeyRange, LeaseId, OpOutcome, PutRequest,
     RangeRequest, Revision, TxnOp, TxnRequest, limits,
 };
-use solder_cluster::auth::Need;
 use solder_http::{Closed, Exchange, ResponseHead, decode_path};
 use solder_mvcc::store;
 

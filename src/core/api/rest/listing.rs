@@ -2,7 +2,7 @@
 //! memory, so it is read and sent in slices.
 
 use solder_base::types::{KeyRange, RangeRequest};
-use solder_cluster::member::RangeReader;
+use solder_event_loop::RangeReader;
 use solder_http::{Closed, Exchange, ResponseHead};
 use solder_mvcc::store::RecordRef;
 

@@ -25,8 +25,10 @@
 use futures_lite::future::or;
 use solder_base::signal::returning;
 use solder_base::types::{Error, KeyRange, RangeRequest, Revision, limits};
-use solder_cluster::member::{WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
+use solder_engine::{WatchMessage, WatchUpdate};
+use solder_event_loop::WatchStream;
 use solder_http::Exchange;
+use solder_mvcc::watch::{WatchId, WatchRequest};
 
 use crate::Api;
 use crate::calls::next_while_connected;

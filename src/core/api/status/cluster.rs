@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::member::VoterCheck;
+use solder_member::VoterCheck;
 
 use super::board::BoardStatus;
 use super::failover::Failover;

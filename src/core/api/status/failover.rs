@@ -9,7 +9,7 @@ use serde::Serialize;
 use solder_base::input::natural_order;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{BOARD_UNRESPONSIVE, DUPLICATE_PEER_URL, PEERS_DISCONNECTED};
-use solder_cluster::member::VoterCheck;
+use solder_member::VoterCheck;
 
 use super::board::{BoardRole, BoardState, BoardStatus};
 

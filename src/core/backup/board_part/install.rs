@@ -17,7 +17,7 @@ use solder_base::system::{Owner, act_as_owner, create_private, if_exists, sync_d
 use solder_base::types::crash_point;
 use solder_cli_base::systemd::{UNITS_DIR, Unit, systemctl};
 use solder_cli_base::{CliError, CliResult, progress};
-use solder_cluster::board::{record, swap};
+use solder_datadir::board::{record, swap};
 
 use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;

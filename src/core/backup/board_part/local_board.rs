@@ -7,9 +7,9 @@ use rustix::io::Errno;
 use solder_base::system::Owner;
 use solder_cli_base::systemd::config_copy::ConfigCopy;
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_cluster::board;
-use solder_cluster::board::record::BoardName;
 use solder_config::{Item, Sections, Settings, Sources};
+use solder_datadir::board;
+use solder_datadir::board::record::BoardName;
 use solder_peer::TlsIdentity;
 
 use super::{BoardPart, join_settings};

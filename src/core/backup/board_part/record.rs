@@ -14,13 +14,12 @@ use solder_base::secret::random_secret;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::hex;
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_cluster::board::record::{
+use solder_config::Sources;
+use solder_datadir::board;
+use solder_datadir::board::record::{
     self, BoardName, CheckedFile, FileError, RESTORED, SETTINGS, Scope,
 };
-use solder_cluster::board::{self};
-use solder_cluster::member::CaBackup;
-use solder_config::Sources;
-use solder_peer::IdentityError;
+use solder_peer::{CaBackup, IdentityError};
 
 use super::entry::read_regular_file;
 use crate::{Parts, data_dir, part};

@@ -8,8 +8,8 @@ use solder_cli_base::systemd::Unit;
 use solder_cli_base::systemd::config_edit::{FileEdit, require_permission};
 use solder_cli_base::systemd::settings::ENVIRONMENT_FILE;
 use solder_cli_base::{CliError, CliResult};
-use solder_cluster::join::JoinUrl;
 use solder_config::{Item, Sections, Settings, Sources};
+use solder_join::JoinUrl;
 
 pub struct ConfigFiles<'a> {
     unit: &'a Unit,

@@ -7,10 +7,10 @@ use serde::Serialize;
 use solder_cli_base::systemd::{Unit, poll};
 use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_client::rpc::MemberRemoveRequest;
-use solder_cluster::board;
-use solder_cluster::join::{JoinUrl, registered_boards};
-use solder_cluster::member::CaBackup;
 use solder_config::Settings;
+use solder_datadir::board;
+use solder_join::{JoinUrl, registered_boards};
+use solder_peer::CaBackup;
 
 use super::invitation::may_be_member;
 use super::{ConfigFiles, Joined, Membership, PendingJoin, issuing_ca, membership, wait};

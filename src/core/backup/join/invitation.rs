@@ -5,8 +5,8 @@ use std::time::Duration;
 use solder_base::signal::join_all;
 use solder_base::types::CallTimeouts;
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_cluster::join::{Discovery, JoinUrl};
 use solder_config::Sections;
+use solder_join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinError, JoinErrorKind};
 
 use crate::data_dir;

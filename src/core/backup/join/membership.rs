@@ -10,8 +10,8 @@ use solder_base::types::MemberRow;
 use solder_cli_base::errln;
 use solder_cli_base::systemd::{Restart, Unit, poll};
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::join::JoinUrl;
 use solder_config::{Sections, Settings};
+use solder_join::JoinUrl;
 
 use super::url_cluster::{BoardView, ClusterQuery, UrlCluster};
 use super::wait::Joined;

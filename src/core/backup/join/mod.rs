@@ -12,7 +12,7 @@
 //!
 //! A plain process, and a member of a static list, join at their next start: see `prepare`.
 //!
-//! The join protocol is in `solder_cluster::join`. The server runs it at every start while
+//! The join protocol is in `solder_join`. The server runs it at every start while
 //! `discovery` is set.
 
 mod config_file;
@@ -29,9 +29,9 @@ use std::path::Path;
 use solder_base::system::Owner;
 use solder_cli_base::systemd::{Unit, poll};
 use solder_cli_base::{CliError, CliResult};
-use solder_cluster::remedy::Setup;
-use solder_cluster::{board, startup};
 use solder_config::Settings;
+use solder_datadir::{board, offline};
+use solder_engine::remedy::Setup;
 
 pub use self::config_file::ConfigFiles;
 pub use self::error::JoinError;
@@ -112,7 +112,7 @@ pub fn check_unused(settings: &Settings) -> Result<(), JoinError> {
     let dir = &settings.data_dir;
     let no_discovery_token = "";
     let find_use = |dir: &Path| {
-        startup::find_store_use(dir, no_discovery_token, settings.sections.device_keys()).ok()
+        offline::find_store_use(dir, no_discovery_token, settings.sections.device_keys()).ok()
     };
     if !board::has_data(dir) || matches!(data_dir::inspect(dir, find_use), Some(None)) {
         return Ok(());

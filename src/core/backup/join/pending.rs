@@ -5,8 +5,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_cli_base::{CliError, CliResult};
-use solder_cluster::board::{self, record::PENDING_JOIN};
 use solder_config::{Sections, Settings, Sources};
+use solder_datadir::board;
+use solder_datadir::board::record::PENDING_JOIN;
 
 use crate::data_dir;
 use crate::server::Server;

@@ -9,11 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
 use solder_base::types::MemberRow;
-use solder_cluster::join::{
-    JoinUrl, KeyOrigin, RegisteredBoard, registered_boards, registration_id,
-};
-use solder_cluster::{board, startup};
 use solder_config::Settings;
+use solder_datadir::{board, offline};
+use solder_join::{JoinUrl, KeyOrigin, RegisteredBoard, registered_boards, registration_id};
 use solder_peer::{MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
 
 use crate::data_dir;
@@ -82,7 +80,7 @@ impl ClusterQuery {
         let has_registered = self.own_token == url.token;
         let has_other_token = !has_registered && !self.own_token.is_empty();
         let ids = own.members.iter().map(|member| member.id).chain(own.removed.iter().copied());
-        if has_other_token || startup::was_founded_alone(own.cluster, ids) {
+        if has_other_token || offline::was_founded_alone(own.cluster, ids) {
             return UrlCluster::Other;
         }
 

@@ -19,7 +19,7 @@
 use solder_base::input;
 use solder_base::types::{AuthState, ROOT};
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_cluster::startup::{
+use solder_datadir::offline::{
     BackupRelation, InheritedTokens, Predecessor, TokenLedger, TokenState,
 };
 

@@ -25,10 +25,10 @@ use serde::Serialize;
 use solder_base::system::act_as_owner;
 use solder_base::types::{AuthState, Revision};
 use solder_cli_base::CliResult;
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
-use solder_cluster::startup::{InheritedTokens, Predecessor, RestoreConfig};
 use solder_config::{Settings, member_options};
+use solder_datadir::board;
+use solder_datadir::offline::{InheritedTokens, Predecessor, RestoreConfig};
+use solder_peer::CaBackup;
 use solder_replica::snapshot;
 
 use crate::board_part::{Installation, PartReport};

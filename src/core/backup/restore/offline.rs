@@ -2,8 +2,8 @@
 
 use solder_base::types::ClusterId;
 use solder_cli_base::{CliResult, progress};
-use solder_cluster::board::Options;
-use solder_cluster::startup::{InheritedTokens, RestoreConfig};
+use solder_datadir::board::Options;
+use solder_datadir::offline::{InheritedTokens, RestoreConfig};
 use solder_replica::snapshot::RestoreReport;
 
 use crate::data_dir;

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde::Serialize;
 use solder_cli_base::CliResult;
-use solder_cluster::board;
-use solder_cluster::board::record::BoardName;
-use solder_cluster::member::CaBackup;
+use solder_datadir::board;
+use solder_datadir::board::record::BoardName;
+use solder_peer::CaBackup;
 
 use super::RestoreAttempt;
 use crate::board_part::{PartPlan, PartReport};

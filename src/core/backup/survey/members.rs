@@ -9,11 +9,12 @@ use std::iter;
 
 use solder_base::signal::join_all;
 use solder_base::types::{ClusterId, MemberRow, NodeId};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
-use solder_cluster::startup::{ClusterSummary, Predecessor};
 use solder_config::Settings;
-use solder_peer::{CredentialsClient, CredentialsError, CredentialsResponse, PeerUrl, Tls};
+use solder_datadir::board;
+use solder_datadir::offline::{ClusterSummary, Predecessor};
+use solder_peer::{
+    CaBackup, CredentialsClient, CredentialsError, CredentialsResponse, PeerUrl, Tls,
+};
 
 use crate::data_dir;
 use crate::survey::probe::parse_urls;

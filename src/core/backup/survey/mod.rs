@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use solder_base::types::{NodeId, Revision};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
-use solder_cluster::startup::{BackupRelation, Predecessor};
 use solder_config::Settings;
+use solder_datadir::board;
+use solder_datadir::offline::{BackupRelation, Predecessor};
+use solder_peer::CaBackup;
 
 use crate::data_dir;
 use crate::file::Backup;

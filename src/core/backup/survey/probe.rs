@@ -13,9 +13,9 @@ use solder_base::signal::join_all;
 use solder_base::system::act_as_owner;
 use solder_base::types::{ClusterId, EntryId, MemberRow, NodeId};
 use solder_cli_base::{CliError, CliResult};
-use solder_cluster::board;
-use solder_cluster::startup::Predecessor;
 use solder_config::Settings;
+use solder_datadir::board;
+use solder_datadir::offline::Predecessor;
 use solder_peer::{ExchangeError, Greeting, MemberListClient, PeerUrl, Tls, TlsIdentity};
 
 use crate::survey::members::display_name;

@@ -10,12 +10,11 @@ use std::time::{Duration, SystemTime};
 use solder_base::signal::join_all;
 use solder_base::types::{CallTimeouts, EntryId, NodeId};
 use solder_cli_base::{CliError, CliResult, ErrorCode, Progress};
-use solder_cluster::board;
-use solder_cluster::member::CaBackup;
-use solder_cluster::remedy::{self, Card, GivenBackup, Remedy, Responders};
-use solder_cluster::startup::Predecessor;
 use solder_config::Settings;
-use solder_peer::{Greeting, MemberListClient, PeerRejection, PeerUrl, Tls};
+use solder_datadir::board;
+use solder_datadir::offline::Predecessor;
+use solder_engine::remedy::{self, Card, GivenBackup, Remedy, Responders};
+use solder_peer::{CaBackup, Greeting, MemberListClient, PeerRejection, PeerUrl, Tls};
 
 use super::ask_related_members;
 use super::probe::parse_urls;

@@ -142,7 +142,7 @@ mod tests {
     fn distinguishes_solder_crates_from_dependencies() {
         assert!(is_solder_target(module_path!()));
         assert!(is_solder_target("solder"));
-        assert!(is_solder_target("solder_cluster::member::engine"));
+        assert!(is_solder_target("solder_event_loop::handle"));
 
         assert!(!is_solder_target("solders::a"));
         assert!(!is_solder_target("rustls::client"));

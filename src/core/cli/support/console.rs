@@ -1,9 +1,9 @@
 //! The requests that root on a board may send without a login. Write access to the server's data
 //! directory is the proof (see `prove_console`).
 
+use solder_auth::{CONSOLE, prove_console, withdraw_console};
 use solder_client::client::{Client, ClientError, Options};
 use solder_client::rpc::Call;
-use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
 
 use super::systemd;
 use crate::sections;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum as _};
+use solder_auth::AccessUrl;
 use solder_base::input;
 use solder_base::secret::{Secret, SecretUrl};
 use solder_base::tls::{self, Trust};
 use solder_client::client::{Endpoint, Keepalive, Options, Security};
-use solder_cluster::access::AccessUrl;
 
 use super::login::{self, Login, LoginError};
 use super::prompt;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use solder_auth::{AccessUrl, AccessUrlError};
 use solder_base::input::Url;
 use solder_base::input::url::{Address, split_port};
 use solder_base::secret::Secret;
@@ -13,8 +14,7 @@ use solder_base::tls::Trust;
 use solder_base::types::{from_hex, hex};
 use solder_client::client::{Endpoint, Security};
 use solder_client::rpc::{Member, MemberListResponse};
-use solder_cluster::access::{AccessUrl, AccessUrlError};
-use solder_cluster::board::distinct;
+use solder_datadir::board::distinct;
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;

@@ -9,10 +9,9 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process;
 
+use solder_auth::{RunningCommand, Scope, issue_unit_token};
 use solder_base::system::{host_name, is_own_address};
 use solder_client::client::{Client, Endpoint, Options};
-use solder_cluster::access::{RunningCommand, issue_unit_token};
-use solder_cluster::auth::Scope;
 
 use super::systemd::{OwnUnit, RUNTIME_DIR};
 

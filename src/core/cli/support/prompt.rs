@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use solder_auth::Credential;
 use solder_base::input::{self, LineReader};
-use solder_cluster::auth::{self, Credential};
 
 use crate::{CliError, CliResult, ErrorCode};
 
@@ -143,7 +143,7 @@ pub(crate) fn new_password(name: &str, is_interactive: bool) -> CliResult<String
 /// Rejects an empty password, which would let anyone log in as a new user, and lock out an existing
 /// user. It nearly always comes from an empty variable or file.
 pub(crate) fn require_nonempty(password: String) -> CliResult<String> {
-    if auth::password::is_empty(&password) {
+    if solder_auth::password::is_empty(&password) {
         Err(CliError::usage(
             "the password is empty, so nothing was changed. Enter a password, or check the \
              variable or file that should contain it",

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::zip;
+use solder_auth::AccessUrl;
 use solder_base::signal::within;
 use solder_base::system::{is_own_address, local_server};
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, Endpoint, Options};
 use solder_client::internal::ErrorKind;
 use solder_client::rpc::{Condition, MemberListResponse, RangeRequest, RangeResponse};
-use solder_cluster::access::AccessUrl;
 
 use super::error::needs_diagnosis;
 use super::login::{self, Login};

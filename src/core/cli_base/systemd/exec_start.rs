@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::Path;
 
-use solder_cluster::join::JoinUrl;
 use solder_config::{Flags, Key, Sections};
+use solder_join::JoinUrl;
 
 use super::{UNIT, systemctl};
 

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use solder_base::system::Owner;
-use solder_cluster::board::is_in_use;
 use solder_config::{ConfigError, Flags, HostInfo, Sections, Settings, Sources};
+use solder_datadir::board::is_in_use;
 
 use super::config_copy::ConfigCopy;
 use super::environment::{self, Variables};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use solder_base::tls::{CertificateRules, ClientPolicy};
-use solder_cluster::board;
+use solder_datadir::board;
 
 use super::certificates::{allowed_hosts, cert_and_key, first_set, missing};
 use super::ciphers::cipher_suites;

@@ -4,11 +4,11 @@ use futures_lite::future::ready;
 use solder_api::auth::Caller;
 use solder_api::codec::{ApiError, ApiResult};
 use solder_api::{Api, CheckedWrite, KeyRules};
+use solder_auth::{Need, Rights};
 use solder_base::signal::Boxed;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::WireEnds;
-use solder_cluster::auth::{Need, Rights};
-use solder_cluster::member::Applied;
+use solder_engine::Applied;
 
 use super::{DEVICES, Guard, unsupported};
 

@@ -18,9 +18,9 @@ use solder_api::codec::{ApiError, Code, text};
 use solder_api::status::StatusPart;
 use solder_api::{Api, Credentials, Extension, ExtensionRoute, KeyRules, strip_segment};
 use solder_base::signal::Boxed;
-use solder_cluster::board::record;
 use solder_config::Settings;
 use solder_daemon::{Bound, Component, OnlyApi, ServeError};
+use solder_datadir::board::record;
 use solder_http::{Closed, Exchange, RequestClass};
 
 const DEVICES: &str = "devices/";

@@ -1,7 +1,7 @@
 //! Short-lived connections for a single request: the member list, the CA key, a certificate,
 //! credentials, or joining.
 //!
-//! A new call between members is not an exchange, but a topic (`board_calls` in `solder_cluster`).
+//! A new call between members is not an exchange, but a topic (`board_calls` in `solder_member`).
 
 pub(super) mod ca_key;
 pub(super) mod certificate;

@@ -15,7 +15,7 @@
 //! The order of variants and fields is part of the wire format, so add new ones at the end. Then
 //! either raise the protocol version, or send them only to peers whose greeting shows that they
 //! support them. A new call between members needs no frame: it is a topic (`board_calls` in
-//! `solder_cluster`).
+//! `solder_member`).
 //!
 //! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already
 //! detects errors and tampering.

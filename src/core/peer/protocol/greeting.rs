@@ -36,7 +36,7 @@
 //!
 //! Another version's greeting may be shorter or longer. Missing fields are 0, and unknown fields
 //! are ignored. A new call between members needs no field: it is a topic (`board_calls` in
-//! `solder_cluster`).
+//! `solder_member`).
 //!
 //! In this example, member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection
 //! to member 2, accepting frames of 4 MiB. It knows member 2 with incarnation 7, second start, term

@@ -12,13 +12,14 @@ pub(super) mod writes;
 use solder_api::auth::{Caller, Needs};
 use solder_api::codec::ApiResult;
 use solder_api::{Api, CheckedWrite, KeyRules};
+use solder_auth::{Need, Rights, TokenGrant};
 use solder_base::signal::Boxed;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::WireEnds;
-use solder_cluster::access::TokenGrant;
-use solder_cluster::auth::{Need, Rights};
-use solder_cluster::member::Applied;
 use solder_device_logic::{DEVICES, DeviceName, KeyPart, protected_from_write};
+use solder_engine::Applied;
+
+use self::rule_limit::RuleLimit;
 #[cfg(feature = "gpio")]
 use {
     super::routes,
@@ -26,8 +27,6 @@ use {
     solder_base::types::{Error, NodeId, PutRequest},
     solder_http::Exchange,
 };
-
-use self::rule_limit::RuleLimit;
 
 pub(super) struct DeviceKeyRules {
     rule_limit: RuleLimit,

@@ -15,9 +15,9 @@
 use solder_api::Api;
 use solder_api::auth::{Caller, Needs, Principal, describe_range};
 use solder_api::codec::{ApiError, ApiResult};
+use solder_auth::Need;
 use solder_base::types::{AuthError, Bytes, KeyRange, Revision};
 use solder_client::rpc::WireEnds;
-use solder_cluster::auth::Need;
 use solder_device_logic::{
     Command, DeviceName, KeyPart, client_of_token, inputs_of, protected_from_delete,
     protected_from_write,

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use solder_api::codec::{ApiError, ApiResult, Code};
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::types::{Bytes, Command, KeyRange, Revision, TxnOp};
-use solder_cluster::member::Member;
 use solder_device_logic::{BOARD_RULES_MAX, BoardList, DEVICES, DeviceName, check_rule_count};
+use solder_member::Member;
 use solder_mvcc::store::RecordRef;
 
 /// Filling a board takes about twenty counts.

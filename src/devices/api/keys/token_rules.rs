@@ -11,11 +11,10 @@ use solder_api::auth::{Caller, describe_range};
 use solder_api::codec::text::bad_request;
 use solder_api::codec::{ApiError, ApiResult};
 use solder_api::{Api, CheckedWrite};
+use solder_auth::{Need, TokenGrant};
 use solder_base::types::{
     AuthError, Error, KeyRange, LeaseId, PutRequest, Revision, TxnOp, TxnRequest, limits,
 };
-use solder_cluster::access::TokenGrant;
-use solder_cluster::auth::Need;
 use solder_device_logic::{
     Automation, DEVICES, DeviceName, Form, IfUnknown, KeyPart, Trigger, lease_of_token,
 };

@@ -14,8 +14,8 @@ use solder_api::codec::{ApiError, ApiResult, Code};
 use solder_api::{Api, CheckedWrite};
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Command, KeyRange, Outcome, PutRequest, TxnOp, TxnRequest};
-use solder_cluster::member::Applied;
 use solder_device_logic::{DeviceName, KeyPart};
+use solder_engine::Applied;
 
 use super::permissions::{COMMAND_BYTES_MAX, client_name};
 use super::rule_limit::RuleLimit;

@@ -3,11 +3,11 @@
 
 use solder_api::codec::text::shell_word;
 use solder_client::rpc::{Condition, conditions};
-use solder_cluster::remedy::{self, Card, Responders};
 use solder_device_logic::{
     Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, DeviceState,
     KeyPart, Level, Limit, Priority, RuleCondition, WiringError,
 };
+use solder_engine::remedy::{self, Card, Responders};
 
 use super::alert_switches::{StateLookup, alert_condition, held_off_condition};
 use crate::api::status::{DeviceStatus, with_readings};

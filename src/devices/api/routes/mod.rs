@@ -34,13 +34,13 @@ use solder_api::codec::text::bad_request;
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use solder_api::lists::ListKind;
 use solder_api::overview::{key_conditions, stored};
+use solder_auth::Need;
 use solder_base::key_limits::KeyProblem;
 use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
 use solder_client::internal::ErrorClass;
 use solder_client::rpc::Condition;
-use solder_cluster::auth::Need;
 use solder_device_logic::{
     BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
     token_of_client,

@@ -7,9 +7,9 @@
 use futures_lite::future::zip;
 use solder_api::CheckedWrite;
 use solder_base::types::{AlarmKind, Error, PutRequest, ReservePurpose};
-use solder_cluster::member::Applied;
 use solder_device_logic::{Command, DeviceName, Level, StoredCommand, reserves};
 use solder_device_runtime::{CommandRequest, CommandSender};
+use solder_engine::Applied;
 
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerResult, View, bad_request, client_name,

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use solder_auth::{Need, Rights};
 use solder_base::types::{AuthError, KeyRange};
-use solder_cluster::auth::{Need, Rights};
 use solder_device_logic::{
     DeviceKind, DeviceName, DeviceRegistry, DeviceState, KeyPart, inputs_of,
 };

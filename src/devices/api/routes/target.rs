@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 
 use solder_base::signal::within;
 use solder_base::types::Error;
-use solder_cluster::member::Cluster;
 use solder_device_logic::{DeviceKind, DeviceName, DeviceRegistry, DeviceState, Overview};
 use solder_device_runtime::{View, dangling, parse_device_name, resolve_device};
+use solder_member::Cluster;
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, HandlerResult, NOTES_MAX, ReadScope, devices_by_board,

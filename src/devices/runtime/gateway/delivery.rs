@@ -16,11 +16,12 @@ use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until, within};
 use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
-use solder_cluster::member::{WatchStream, into_events};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_device_logic::{
     Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
 };
+use solder_event_loop::WatchStream;
+use solder_member::into_events;
 
 use super::withdraw::{withdraw_command, withdraw_press, withdraw_unconfirmed};
 use super::{CommandRequest, CommandResult, Gateway, IfOffline, Ticket};

@@ -24,10 +24,10 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::{AlarmKind, Backoff, Error, LeaseId, ReservePurpose};
-use solder_cluster::member::Cluster;
 use solder_device_logic::{
     Command, DeviceName, DeviceRegistry, Failure, Level, StoredCommand, UNKNOWN,
 };
+use solder_member::Cluster;
 
 pub(super) use self::delivery::CommandLease;
 use self::delivery::{Delivery, OutgoingCommand, Payload};

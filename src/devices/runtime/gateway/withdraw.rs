@@ -13,9 +13,9 @@ use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp,
     TxnRequest,
 };
-use solder_cluster::member::Cluster;
 use solder_device_logic::remote::Withdrawal;
 use solder_device_logic::{DeviceName, KeyPart, reserves};
+use solder_member::Cluster;
 use solder_mvcc::store::RevRecord;
 
 /// The maximum number of earlier commands that are examined to find one without a lease.

@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use solder_base::logging;
 use solder_base::system::write_atomic;
-use solder_cluster::clock;
+use solder_datadir::clock;
 
 use super::buffer::{HistoryEntry, HistoryEvent};
 use super::{DeviceHistory, Sample, StateChange};

@@ -10,7 +10,7 @@
 //! lose the last hour. One hour of twenty sensors takes 4 KB, which is one or two blocks on the
 //! card.
 //!
-//! The system clock may step until it is [confirmed](solder_cluster::clock), and saved entries are
+//! The system clock may step until it is [confirmed](solder_datadir::clock), and saved entries are
 //! moved along with it. Entries from earlier boots keep their times.
 
 mod buffer;
@@ -35,7 +35,7 @@ use smol::channel::Receiver;
 use solder_base::blocking::unblock;
 use solder_base::logging;
 use solder_base::signal::within;
-use solder_cluster::clock;
+use solder_datadir::clock;
 use solder_device_logic::controller::Cursor;
 
 pub use self::buffer::Sample;
@@ -51,7 +51,7 @@ use super::clock::unix_time_of_zero;
 use super::handle::AgentHandle;
 
 /// The name of the history directory inside the data directory.
-pub(super) const HISTORY_DIR: &str = solder_cluster::board::record::DIR;
+pub(super) const HISTORY_DIR: &str = solder_datadir::board::record::DIR;
 
 /// The history has one entry per sensor for each interval of this length.
 const SAMPLE_INTERVAL: Duration = Duration::from_mins(15);

@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use super::error::SessionError;
 use super::reconciler::{Message, OFFLINE, ONLINE};

@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
-use solder_cluster::board::Hardware;
-use solder_cluster::member::Cluster;
+use solder_datadir::board::Hardware;
+use solder_member::Cluster;
 
 use super::error::SessionError;
 use super::reconciler::Message;

@@ -24,8 +24,8 @@ use smol::LocalExecutor;
 use solder_base::signal::{returning, within};
 use solder_base::types::Error;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
-use solder_cluster::member::Cluster;
 use solder_device_logic::ChangeSet;
+use solder_member::Cluster;
 
 use super::Broker;
 use super::commands::CommandTasks;

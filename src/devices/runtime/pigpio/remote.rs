@@ -17,11 +17,11 @@ use smol::channel::{Receiver, Sender, bounded};
 use solder_base::logging::RateLimit;
 use solder_base::signal::Signal;
 use solder_base::types::{Error, KeyRange, Revision};
-use solder_cluster::member::into_events;
 use solder_device_logic::{
     Action, BoardList, DEVICES, DeviceName, DeviceRegistry, DeviceState, Health, KeyPart, Level,
     ListedLine, Report, parse_level,
 };
+use solder_member::into_events;
 use solder_mvcc::store::{RecordRef, RevRecord};
 
 use super::double_inversion_warning;

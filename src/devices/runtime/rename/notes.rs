@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::{io, iter};
 
 use solder_base::system::act_as_owner;
-use solder_cluster::board::record::RENAMED;
+use solder_datadir::board::record::RENAMED;
 
 use super::Renames;
 

@@ -3,11 +3,11 @@
 use solder_api::Api;
 use solder_api::auth::Caller;
 use solder_api::overview::{key_conditions, stored};
+use solder_auth::Need;
 use solder_base::key_limits::KeyProblem;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
 use solder_client::rpc::Condition;
-use solder_cluster::auth::Need;
 use solder_service_runtime::{Drain, Listing, Query, SERVICES_PREFIX, SingletonState};
 
 use super::{InstanceStatus, ServicesStatus};

@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use solder_base::logging;
-use solder_cluster::board::networks;
-use solder_cluster::clock;
-use solder_cluster::member::Cluster;
+use solder_datadir::board::networks;
+use solder_datadir::clock;
 use solder_mdns::Network;
+use solder_member::Cluster;
 
 /// How often to reread the addresses and the clock, which DHCP and NTP may change.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

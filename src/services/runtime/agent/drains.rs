@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::signal::{Job, finished, returning};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use super::INSTANCES_MAX;
 use crate::{OwnDrains, drain_handover};

@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::{Unblocked, unblock};
 use solder_base::signal::{finished, within};
 use solder_base::system::write_atomic;
-use solder_cluster::board::record;
-use solder_cluster::clock;
+use solder_datadir::board::record;
+use solder_datadir::clock;
 
 use super::health::resume::{Restart, SavedCheck, SavedDeadlines, to_millis};
 use super::monitor::Monitor;

@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use futures_lite::future::{or, pending, yield_now};
 use solder_base::signal::returning;
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use self::health_files::HealthFiles;
 use self::ledger::Ledger;

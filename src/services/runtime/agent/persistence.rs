@@ -18,7 +18,7 @@ use std::sync::Arc;
 use solder_base::blocking::{Unblocked, unblock};
 use solder_base::signal::finished;
 use solder_client::rpc::conditions::{SERVICES_FILE_DAMAGED, SERVICES_MISSING};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use super::local::LocalInstance;
 use crate::handle::Response;

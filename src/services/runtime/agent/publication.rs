@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, pending};
 use solder_base::signal::{returning, sleep_until};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use super::board::BoardFacts;
 use super::drains::Drains;

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use solder_base::signal::join_all;
 use solder_base::system::is_own_address;
 use solder_client::rpc::conditions::LOCAL_NAME_TAKEN;
-use solder_cluster::board::mdns_source_addresses;
-use solder_cluster::member::Cluster;
+use solder_datadir::board::mdns_source_addresses;
+use solder_member::Cluster;
 
 use super::plan::{LocalName, LocalNames};
 use crate::{Catalog, Query, dns_label};

@@ -15,8 +15,9 @@ use futures_lite::future::or;
 use solder_base::signal::{Signal, returning};
 use solder_base::system::host_name;
 use solder_base::types::{Error, KeyRange, Revision};
-use solder_cluster::member::{Cluster, WatchStream, into_events};
+use solder_event_loop::WatchStream;
 use solder_mdns::Family;
+use solder_member::{Cluster, into_events};
 use solder_mvcc::store::RecordRef;
 
 use super::plan::LocalNames;

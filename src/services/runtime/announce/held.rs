@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::signal::{sleep_until, within};
-use solder_cluster::board;
-use solder_cluster::member::Cluster;
+use solder_datadir::board;
+use solder_member::Cluster;
 
 use super::HealthyNames;
 use crate::singletons::running_here;

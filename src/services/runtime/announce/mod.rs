@@ -25,9 +25,9 @@ use std::net::IpAddr;
 use futures_lite::future::or;
 use solder_base::signal::{Signal, sleep_until};
 use solder_client::rpc::conditions::LOCAL_NAMES_LIMITED;
-use solder_cluster::board::{self, source_address_for};
-use solder_cluster::member::Cluster;
+use solder_datadir::board::{self, source_address_for};
 use solder_mdns::{Announcer, Network, ServiceHost};
+use solder_member::Cluster;
 
 use self::conflicts::NameConflicts;
 use self::families::FamiliesElsewhere;

@@ -9,8 +9,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_cluster::board;
-use solder_cluster::member::Cluster;
+use solder_datadir::board;
+use solder_member::Cluster;
 
 use super::is_internal;
 use super::plan::{LocalName, LocalNames};

@@ -14,8 +14,10 @@ use smol::lock::Mutex;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, Revision};
 use solder_client::rpc::conditions::CATALOG_TOO_LARGE;
-use solder_cluster::member::{Cluster, Waiters, WatchId, WatchStream, into_events};
+use solder_event_loop::{Waiters, WatchStream};
+use solder_member::{Cluster, into_events};
 use solder_mvcc::store::RecordRef;
+use solder_mvcc::watch::WatchId;
 
 use super::entry::Board;
 use super::scope::Scope;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use solder_base::input::Url;
 use solder_base::types::NodeId;
-use solder_cluster::member::MemberInfo;
+use solder_engine::MemberInfo;
 
 use crate::instance::{Instance, Status};
 use crate::names::InstanceId;

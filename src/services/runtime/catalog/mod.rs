@@ -27,7 +27,7 @@ use futures_lite::future::{or, zip};
 use solder_base::key_limits::KeyProblem;
 use solder_base::signal::{Signal, sleep_until};
 use solder_base::types::Error;
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use self::cache::{Cache, SharedState};
 pub use self::entry::{Board, Drain, Entry, Listing, Query};

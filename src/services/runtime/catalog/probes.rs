@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use async_io::Async;
 use futures_lite::future::yield_now;
 use solder_base::signal::{join_all, within};
-use solder_cluster::member::Waiters;
+use solder_event_loop::Waiters;
 
 use crate::instance::Instance;
 

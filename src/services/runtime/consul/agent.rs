@@ -4,9 +4,9 @@
 use std::time::Instant;
 
 use serde::Serialize;
+use solder_auth::Need;
 use solder_base::pieces::{Disconnected, Rows, Sink};
 use solder_base::signal::{Boxed, within};
-use solder_cluster::auth::Need;
 
 use super::blocking::hash;
 use super::checks::{

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_auth::Need;
 use solder_base::signal::within;
 use solder_base::types::KeyRange;
-use solder_cluster::auth::Need;
 
 use super::output::Response;
 use super::{Consul, ConsulError, service_keys};

@@ -33,10 +33,10 @@ mod view;
 
 use std::rc::Rc;
 
+use solder_auth::Need;
 use solder_base::signal::Boxed;
 use solder_base::types::KeyRange;
-use solder_cluster::auth::Need;
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use self::agent::AgentQuery;
 pub use self::blocking::Cache;

@@ -6,7 +6,7 @@ use solder_base::input::Url;
 use solder_base::input::url::join_port;
 use solder_base::signal::Boxed;
 use solder_base::types::{Error, NodeId};
-use solder_cluster::member::MemberInfo;
+use solder_engine::MemberInfo;
 
 use super::nodes::Node;
 use super::output::Response;

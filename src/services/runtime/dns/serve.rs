@@ -16,7 +16,7 @@ use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _};
 use smol::LocalExecutor;
 use socket_pktinfo::PktInfo;
 use solder_base::signal::within;
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 
 use super::lookup::lookup;
 use super::message::{Transport, parse_query};

@@ -41,7 +41,7 @@ pub(super) use self::entry::{EntryError, SavedEntry};
 pub(super) use self::reader::FileContents;
 pub(super) use self::writer::FileLayout;
 
-pub const FILE: &str = solder_cluster::board::record::SERVICES_FILE;
+pub const FILE: &str = solder_datadir::board::record::SERVICES_FILE;
 const FORMAT: i64 = 1;
 
 /// A failure to read or write the file.

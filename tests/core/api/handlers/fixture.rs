@@ -15,9 +15,9 @@ use smol::channel::{Receiver, Sender};
 use solder_api::Api;
 use solder_base::tls::ClientPolicy;
 use solder_base::types::{LeaseId, PutRequest, TxnOp};
-use solder_cluster::member::{Cluster, RunningMember};
-use solder_cluster::{board, startup};
+use solder_datadir::board;
 use solder_http::Listener;
+use solder_member::{Cluster, RunningMember};
 use solder_service_runtime::{Catalog, HealthyNames, ServiceSettings, ServicesHandle};
 use tempfile::TempDir;
 use test_support::tls_setup::server_certificate;
@@ -112,7 +112,7 @@ fn run_server(
 ) {
     let options = board::Options::new(dir.join("data"));
     // `None` means no network for peers. `engine` is the member's main loop.
-    let (member, engine) = startup::open(options).unwrap().start(None);
+    let (member, engine) = solder_member::start(solder_member::open(options).unwrap(), None);
     // The pin is the hash of the HTTPS CA, which the server puts into the URL of each access token.
     // With a pin, the board creates no CA of its own. The tests' TLS clients accept any
     // certificate, so zeros will do.

@@ -5,7 +5,7 @@
 //! Each server runs in a directory with a certificate authority in `ca.crt`, and with the
 //! certificates that it has issued.
 
-use solder_cluster::board::is_in_use;
+use solder_datadir::board::is_in_use;
 use test_support::server::free_address;
 use test_support::{Cli, wait};
 

@@ -90,7 +90,7 @@ fn members_that_import_different_data_get_different_cluster_ids() {
     let cluster_id = |name: &str, version: &str| {
         let server =
             import_with_flags(&sample_snapshot(version), &format!("--name={name} {members}"));
-        solder_cluster::board::cluster(&server.data_dir()).unwrap()
+        solder_datadir::board::cluster(&server.data_dir()).unwrap()
     };
 
     assert_eq!(cluster_id("a", "3.5"), cluster_id("b", "3.5"));

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use solder_base::system::create_private;
-use solder_cluster::board::record;
+use solder_datadir::board::record;
 use test_support::fault::CRASH_AT;
 use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains, repo_path, require, wait};

@@ -5,7 +5,7 @@
 //! would write. A *condition* is a problem that `solder status` reports.
 
 use serde_json::json;
-use solder_cluster::access::AccessUrl;
+use solder_auth::AccessUrl;
 use test_support::client::b64;
 use test_support::cluster::Cluster;
 use test_support::require;

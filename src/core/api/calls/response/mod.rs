@@ -16,7 +16,7 @@ use std::vec;
 
 use solder_base::types::{DeleteOutcome, Error, KeyRev, OpOutcome, RangeAt, Revision};
 use solder_client::rpc::{ResponseHeader, Value};
-use solder_cluster::member::RangeReader;
+use solder_event_loop::RangeReader;
 use solder_mvcc::store::{RangeSlice, RangeTotals, RecordBuffer};
 
 use super::{Api, HandlerResult, Responder};

@@ -6,7 +6,7 @@
 use std::iter::once;
 
 use solder_client::rpc;
-use solder_cluster::member::WatchEvent;
+use solder_engine::WatchEvent;
 use solder_mvcc::store::RevRecord;
 
 use crate::calls::convert;

@@ -18,7 +18,7 @@ use std::mem;
 
 use solder_client::rpc::proto::Writer;
 use solder_client::rpc::{self, Message};
-use solder_cluster::member::SharedEvent;
+use solder_engine::SharedEvent;
 use solder_http::Closed;
 use solder_mvcc::store::RevRecord;
 

@@ -15,7 +15,7 @@ use std::iter::once;
 use std::mem;
 
 use solder_client::rpc;
-use solder_cluster::member::{SharedEvent, WatchEvent};
+use solder_engine::{SharedEvent, WatchEvent};
 use solder_http::{Closed, PartPosition};
 use solder_mvcc::store::RevRecord;
 

@@ -26,8 +26,10 @@ use solder_base::budget::BudgetPermit;
 use solder_base::signal::returning;
 use solder_base::types::{Error, KeyRange, Revision, limits};
 use solder_client::rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
-use solder_cluster::member::{self, WatchId, WatchMessage, WatchStream, WatchUpdate};
+use solder_engine::{WatchMessage, WatchUpdate};
+use solder_event_loop::WatchStream;
 use solder_http::{Backpressure, Exchange};
+use solder_mvcc::watch::WatchId;
 
 use self::event::{Envelope, WatchFlags};
 pub(crate) use self::limit::WatchLimit;
@@ -76,7 +78,7 @@ struct ActiveWatch {
     flags: WatchFlags,
     /// Kept for gRPC, where a message starts with its length. `sender` uses the request to measure
     /// the events that are still in the store.
-    request: member::WatchRequest,
+    request: solder_mvcc::watch::WatchRequest,
     /// Counts this watch towards the member's `WatchLimit`.
     _permit: BudgetPermit,
 }
@@ -282,7 +284,7 @@ impl WatchSession {
 
         let permit = api.watch_limit.admit(&range)?;
         let id = self.pick_id(create.watch_id)?;
-        let request = member::WatchRequest {
+        let request = solder_mvcc::watch::WatchRequest {
             range,
             start: Revision(create.start_revision),
             prev_kv: create.prev_kv,

@@ -18,8 +18,10 @@
 
 #[cfg(feature = "grpc")]
 use solder_client::rpc::proto::Writer;
-use solder_cluster::member::{SharedEvent, WatchRequest, WatchStream};
+use solder_engine::SharedEvent;
+use solder_event_loop::WatchStream;
 use solder_http::{Closed, PartPosition};
+use solder_mvcc::watch::WatchRequest;
 
 use super::event::{Envelope, WatchFlags, estimated_bytes};
 #[cfg(feature = "grpc")]

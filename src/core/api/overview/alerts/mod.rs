@@ -41,7 +41,7 @@ use solder_base::types::{
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALERT_FAILED, SWITCH_ALERT};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 use solder_program_runner::{Program, ProgramRunner, alert};
 
 use self::all_clear::all_clear;

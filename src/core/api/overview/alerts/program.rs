@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use solder_base::blocking::unblock;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALERT_FAILED, SERVICE_DOWN};
-use solder_cluster::member::Cluster;
+use solder_member::Cluster;
 use solder_program_runner::alert::{self, Alert};
 use solder_program_runner::{Program, ProgramError, ProgramFileError, ProgramRunner};
 

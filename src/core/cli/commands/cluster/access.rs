@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use solder_auth::{Rights, Scope};
 use solder_base::input::{self, Rounding, format_duration};
 use solder_client::client::ClientError;
 use solder_client::rpc::{AccessNewRequest, AccessNewResponse, AccessScopedRequest, AccessStatus};
-use solder_cluster::auth::{Rights, Scope};
 
 use super::access_files::{AccessFiles, FileArgs};
 use super::access_revoke;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_auth::AccessUrl;
 use solder_base::system::is_own_address;
 use solder_base::tls::{Trust, key_history, sha256};
 use solder_client::client::{Client, Endpoint};
-use solder_cluster::access::AccessUrl;
 
 use crate::{CliError, CliResult, ErrorCode, Session};
 

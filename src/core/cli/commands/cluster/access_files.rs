@@ -12,6 +12,7 @@ use std::path::{self, Path, PathBuf};
 use clap::Args;
 use rustix::process::geteuid;
 use serde::Serialize;
+use solder_auth::{AccessUrl, Credential};
 use solder_base::input;
 use solder_base::secret::Secret;
 use solder_base::system::{check_links, if_exists, rename_durably};
@@ -19,8 +20,6 @@ use solder_base::tls::pem;
 use solder_client::client::Client;
 use solder_client::internal::ErrorKind;
 use solder_client::rpc::{AccessNewResponse, AccessRevokeRequest, AuthenticateRequest};
-use solder_cluster::access::AccessUrl;
-use solder_cluster::auth::Credential;
 
 use super::access_ca;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};

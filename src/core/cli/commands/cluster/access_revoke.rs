@@ -5,9 +5,9 @@
 //! of the outputs that a token could control.
 
 use serde::Serialize;
+use solder_auth::Rights;
 use solder_client::client::ClientError;
 use solder_client::rpc::{AccessRevokeRequest, AccessRevokeResponse, DeleteRangeRequest, WireEnds};
-use solder_cluster::auth::Rights;
 
 use crate::support::prompt;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Report, Session, store};

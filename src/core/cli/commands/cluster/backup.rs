@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
+use solder_auth::{CONSOLE, prove_console, withdraw_console};
 use solder_backup::board_part::{BoardPart, LocalBoard, NotSaved, SavedRecord};
 use solder_backup::data_dir;
 use solder_backup::rotation::{Rotation, RotationOutcome};
 use solder_backup::save::{STDOUT, stream_full_backup, write_full_backup};
 use solder_backup::server::Server;
-use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
-use solder_cluster::board;
 use solder_config::Settings;
+use solder_datadir::board;
 use solder_replica::snapshot::{self, SnapshotScope};
 
 use super::board_flags::BoardFlags;

@@ -20,7 +20,7 @@ use solder_client::rpc::{
     AlarmMember, AlarmRequest, Condition, ConditionsRequest, HashKVRequest, HashKVResponse,
     RangeRequest, RelayAction, StatusResponse,
 };
-use solder_cluster::startup;
+use solder_datadir::offline;
 
 use super::targets::{self, Target, TargetError};
 use crate::output::print::{EndpointHealth, HealthFailure};
@@ -187,7 +187,7 @@ async fn defragment(target: &Target, session: &Session) -> Outcome<()> {
 fn defrag_offline(dir: &Path) -> CliResult<DefragmentedDirectory> {
     let _owner = act_as_owner(dir).map_err(|error| CliError::file(dir, &error))?;
     let data_dir = dir.display().to_string();
-    let done = progress::during("defragmenting", || startup::defragment(dir)).map_err(|error| {
+    let done = progress::during("defragmenting", || offline::defragment(dir)).map_err(|error| {
         CliError::other(format!("failed to defragment etcd data[{data_dir}] ({error})"))
     })?;
 

@@ -3,9 +3,8 @@
 
 use clap::Args;
 use serde::Serialize;
+use solder_auth::{AccessUrl, AccessUrlError, Credential};
 use solder_client::client::Client;
-use solder_cluster::access::{AccessUrl, AccessUrlError};
-use solder_cluster::auth::Credential;
 
 use super::access_ca;
 use crate::support::login::{Login, endpoints};

@@ -16,7 +16,7 @@ use solder_base::input::{Url, natural_order};
 use solder_client::client::{Client, ClientError, Endpoint};
 use solder_client::internal::ErrorKind;
 use solder_client::rpc::{Member, RelayAction, RelayRequest, RelayResponse, ResponseHeader};
-use solder_cluster::board;
+use solder_datadir::board;
 
 use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, Format, Session};

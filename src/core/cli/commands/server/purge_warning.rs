@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use solder_base::system::act_as_owner;
-use solder_cluster::startup::Departure;
 use solder_config::Sources;
+use solder_datadir::offline::Departure;
 
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::{Unit, next_start};

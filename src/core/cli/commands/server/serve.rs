@@ -3,11 +3,11 @@
 use solder_backup::join::PendingJoin;
 use solder_backup::server::check_restore_is_finished;
 use solder_base::logging::hide_secrets;
-use solder_cluster::board;
-use solder_cluster::board::record::UNFINISHED_RESTORE;
 use solder_config::{HostInfo, Settings, Sources};
 use solder_daemon::DEMO_PID_VAR;
 use solder_daemon::reload::Hooks;
+use solder_datadir::board;
+use solder_datadir::board::record::UNFINISHED_RESTORE;
 
 use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};

@@ -6,8 +6,8 @@
 //! that the server, device programs and `fail-safe` always agree.
 
 use solder_base::logging::hide_secrets;
-use solder_cluster::board;
 use solder_config::{HostInfo, Settings, Sources};
+use solder_datadir::board;
 
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::exec_start;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use solder_auth::Scope;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_base::logging;
 use solder_client::rpc::{
     AccessStatus, ClusterSettingsResponse, HashKVResponse, InviteStatus, Member, StatusResponse,
 };
-use solder_cluster::auth::Scope;
 
 use super::{EndpointHealth, MemberListing, Response};
 use crate::go;

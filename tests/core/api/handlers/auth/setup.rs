@@ -5,7 +5,6 @@
 //! token from `log_in`, or the result of `basic`.
 
 use serde_json::{Value, json};
-use solder_cluster::auth;
 use test_support::client::b64;
 use test_support::http::Response;
 
@@ -16,11 +15,11 @@ use crate::api::handlers::fixture::ApiFixture;
 pub(super) const PASSWORD: &str = "secret";
 
 /// Uses the lowest bcrypt cost, so that logins are fast.
-pub(crate) fn fast_auth() -> auth::Options {
-    auth::Options { bcrypt_cost: 4, ..auth::Options::default() }
+pub(crate) fn fast_auth() -> solder_auth::Options {
+    solder_auth::Options { bcrypt_cost: 4, ..solder_auth::Options::default() }
 }
 
-pub(crate) fn server_with_auth_options(auth: auth::Options) -> ApiFixture {
+pub(crate) fn server_with_auth_options(auth: solder_auth::Options) -> ApiFixture {
     ApiFixture::with_options(solder_api::Options { auth, ..solder_api::Options::default() })
 }
 

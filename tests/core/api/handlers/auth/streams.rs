@@ -9,7 +9,6 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use solder_cluster::auth;
 use test_support::client::b64;
 
 use super::setup::{
@@ -184,7 +183,7 @@ fn a_stream_ends_when_authentication_is_enabled_again() {
 #[ignore = "slow"]
 fn an_unused_login_keeps_its_watches_but_starts_no_others() {
     let token_ttl = Duration::from_secs(2);
-    let server = server_with_auth_options(auth::Options { token_ttl, ..fast_auth() });
+    let server = server_with_auth_options(solder_auth::Options { token_ttl, ..fast_auth() });
     enable_auth(&server, &[json!({"key": b64(b"a")})]);
     let login = authorization(&log_in(&server, "alice"));
     let mut renewals =

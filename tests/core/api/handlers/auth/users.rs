@@ -14,9 +14,9 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::json;
+use solder_auth::JwtKeys;
 use solder_base::secret::Secret;
 use solder_base::tls::{ClientPolicy, Trust};
-use solder_cluster::auth::{self, JwtKeys};
 use test_support::client::b64;
 use test_support::golden;
 use test_support::http::Response;
@@ -29,7 +29,7 @@ use crate::api::handlers::client::items;
 use crate::api::handlers::fixture::{ApiFixture, FixtureConfig};
 use crate::api::handlers::https_client::send_over;
 
-fn server_with_users(options: auth::Options) -> ApiFixture {
+fn server_with_users(options: solder_auth::Options) -> ApiFixture {
     let server = server_with_auth_options(options);
     server.put("hall/lamp", "on");
     enable_auth_for_hall(&server);
@@ -129,8 +129,10 @@ fn rate_limits_wrong_passwords() {
 #[test]
 #[ignore = "slow"]
 fn a_token_expires_only_when_it_is_unused() {
-    let server =
-        server_with_users(auth::Options { token_ttl: Duration::from_secs(2), ..fast_auth() });
+    let server = server_with_users(solder_auth::Options {
+        token_ttl: Duration::from_secs(2),
+        ..fast_auth()
+    });
     let token = log_in(&server, "alice");
 
     // Each use renews the token, so it outlives its TTL.
@@ -156,7 +158,7 @@ fn accepts_a_jwt_alone_and_as_bearer() {
         public: None,
         ttl: Duration::from_secs(60),
     };
-    let server = server_with_users(auth::Options { jwt: Some(jwt), ..fast_auth() });
+    let server = server_with_users(solder_auth::Options { jwt: Some(jwt), ..fast_auth() });
     let token = log_in(&server, "alice");
     assert_eq!(token.split('.').count(), 3, "{token}");
     let range = json!({"key": b64(b"hall/lamp")}).to_string();

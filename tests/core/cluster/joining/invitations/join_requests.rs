@@ -10,7 +10,7 @@
 
 use async_io::block_on;
 use solder_base::types::{Bytes, CallTimeouts, Command, MemberRow, NodeId};
-use solder_cluster::join::{Discovery, JoinUrl};
+use solder_join::{Discovery, JoinUrl};
 use solder_peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
 use test_support::{assert_contains, wait};
 

@@ -9,7 +9,7 @@
 //! certificate authority (CA), and the others join it. `run.rs` drives the steps, and makes
 //! the transitions that depend on messages.
 
-use solder_cluster::join::registration_id;
+use solder_join::registration_id;
 
 use super::discovery::{SECRET, TOKEN};
 

@@ -8,7 +8,7 @@
 //! cluster is identified by the key of the board that founded it. A foreign registration comes from
 //! a client that knows the token, but not the secret that the boards share.
 
-use solder_cluster::join::Registrations;
+use solder_join::Registrations;
 
 use super::board::{Key, SimBoard, State};
 

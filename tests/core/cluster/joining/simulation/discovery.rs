@@ -15,7 +15,7 @@ use solder_base::types::{
     ClusterId, Command, Entry, EntryId, LeaseId, Membership, NodeId, Outcome, Payload, ProposalId,
     PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
-use solder_cluster::join::{RegisteredBoard, Registrations};
+use solder_join::{RegisteredBoard, Registrations};
 use solder_mvcc::store::{Options, RangeCursor, RevRecord, SliceLimits, Store};
 use test_support::store::{SimBackend, StoreExt as _};
 

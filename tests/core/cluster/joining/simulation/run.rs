@@ -15,7 +15,7 @@
 
 use fastrand::Rng;
 use solder_base::types::TxnRequest;
-use solder_cluster::join::{JoinStep, Registrations, next_step};
+use solder_join::{JoinStep, Registrations, next_step};
 
 use super::board::{BoardDisk, FoundingStep, JoiningStep, Key, SimBoard, State};
 use super::checker::{Ending, SafetyChecker, check_liveness};

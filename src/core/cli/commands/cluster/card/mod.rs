@@ -23,8 +23,8 @@ use serde::Serialize;
 use solder_base::input::{self, read_settings_file};
 use solder_base::system::{if_exists, rename_durably};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest, InviteStatus};
-use solder_cluster::join::JoinUrl;
 use solder_config::{Flags, HostInfo, Settings, Sources};
+use solder_join::JoinUrl;
 
 use crate::output::print::time_left;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, sections};

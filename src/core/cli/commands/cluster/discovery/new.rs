@@ -6,7 +6,7 @@ use solder_base::input::url::{Address, UrlParts};
 use solder_base::secret::random_secret;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
-use solder_cluster::board;
+use solder_datadir::board;
 
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, values};
 

@@ -12,9 +12,9 @@ use solder_backup::join::{
 };
 use solder_backup::rollback;
 use solder_backup::server::Server;
-use solder_cluster::join::{Discovery, JoinUrl};
-use solder_cluster::remedy::Setup;
 use solder_config::Settings;
+use solder_engine::remedy::Setup;
+use solder_join::{Discovery, JoinUrl};
 
 use super::board_flags::{BoardFlags, print_start_advice};
 use crate::support::prompt;

@@ -15,7 +15,7 @@ use solder_backup::restore::{RestoreAttempt, RestoreSummary, RestoredBoard};
 use solder_backup::rollback::roll_back;
 use solder_backup::survey::running::RunningCluster;
 use solder_backup::{ca_copy, revision};
-use solder_cluster::remedy::{Remedy, Setup};
+use solder_engine::remedy::{Remedy, Setup};
 
 use super::board_flags::{BoardFlags, print_start_advice};
 use crate::support::prompt;

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeSet;
 
+use solder_auth::limited_tokens;
 use solder_backup::file::BackupFile;
 use solder_backup::restore::RestoreOutcome;
 use solder_base::types::AuthState;
-use solder_cluster::remedy::{self, Card, Responders, Setup, THIS_BOARD};
-use solder_cluster::startup::ClusterSummary;
+use solder_datadir::offline::ClusterSummary;
+use solder_engine::remedy::{self, Card, Responders, Setup, THIS_BOARD};
 
 use crate::Program;
 
@@ -119,7 +120,7 @@ impl NextSteps<'_> {
                 kept.join(", ")
             );
         }
-        for (name, rights) in self.tokens.limited() {
+        for (name, rights) in limited_tokens(&self.tokens) {
             errln!("  {name} {rights}");
         }
         let lost = list_except(tokens, &kept);

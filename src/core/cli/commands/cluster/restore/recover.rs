@@ -12,9 +12,9 @@ use solder_backup::server::Server;
 use solder_backup::survey::SurveyReport;
 use solder_backup::survey::probe::{ClusterProbe, ProbedBoard};
 use solder_base::system::with_suffix;
-use solder_cluster::board;
-use solder_cluster::remedy::{self, Card, Responders, Setup, THIS_BOARD};
 use solder_config::Settings;
+use solder_datadir::board;
+use solder_engine::remedy::{self, Card, Responders, Setup, THIS_BOARD};
 
 use super::{board_report, tokens};
 use crate::commands::cluster::backup;

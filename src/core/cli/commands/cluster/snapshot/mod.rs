@@ -17,8 +17,8 @@ use solder_backup::file::{Backup, read_cluster, reject_directory};
 use solder_backup::restore::{RestoreOutcome, offline};
 use solder_base::system::Owner;
 use solder_base::types::hex;
-use solder_cluster::startup;
 use solder_config::{ConfigError, ConflictError, Settings, member_options};
+use solder_datadir::offline::RestoreConfig;
 use solder_replica::snapshot::{self, SnapshotError};
 
 use self::save::SnapshotSaveArgs;
@@ -206,11 +206,11 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     let backup = Backup::read(&args.file, args.skip_hash_check, Program::running().backup_parts)?;
     let ca = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
 
-    let config = startup::RestoreConfig {
+    let config = RestoreConfig {
         ca: ca.as_ref(),
         bump_revision: args.bump_revision,
         mark_compacted: args.mark_compacted,
-        ..startup::RestoreConfig::default()
+        ..RestoreConfig::default()
     };
     let (restored, tokens) = offline::create_data_dir(&backup, &options, config)?;
     if let Ok(Owner { uid, .. }) = Owner::of(&options.data_dir.join("db"))

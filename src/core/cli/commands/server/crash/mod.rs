@@ -12,8 +12,8 @@ mod backtrace;
 use std::ffi::c_int;
 use std::{mem, panic, process, ptr};
 
-use solder_cluster::board::store_crashes;
 use solder_daemon::signals;
+use solder_datadir::board::store_crashes;
 
 use crate::Program;
 

@@ -1,0 +1,56 @@
+//! Errors of creating access tokens and redeeming their login codes.
+
+use solder_base::types::Error;
+use solder_join::InviteError;
+use solder_join::certificates::CertificateError;
+
+use super::browser_login::CODE_TTL_S;
+use super::tokens::ACCESS_TOKENS_MAX;
+use super::url::NAME_BYTES_MAX;
+
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error(
+        "invalid access token name {name:?}. Use up to {NAME_BYTES_MAX} letters, digits, '-', '_' \
+         and '.', for example laptop"
+    )]
+    InvalidName { name: String },
+    #[error(
+        "the access token {name:?} already exists. Choose another name, or run `solder access \
+         revoke {name}`"
+    )]
+    NameTaken { name: String },
+    #[error(
+        "the limit of {ACCESS_TOKENS_MAX} access tokens is reached. Revoke some with `solder \
+         access revoke NAME`"
+    )]
+    TooManyTokens,
+    #[error(
+        "this cluster has no CA that clients could trust. Start each member with --cert-file, \
+         --key-file and an https:// URL in --listen-client-urls"
+    )]
+    NoCa,
+    #[error(
+        "this login code was already used, or is older than {} minutes. Run `solder access revoke \
+         {name}` and `solder access new {name}` on a board, then scan the new code",
+        CODE_TTL_S / 60
+    )]
+    InvalidCode { name: String },
+    /// The first token sets up the cluster's CA like the first invitation, and that has failed.
+    #[error(transparent)]
+    Setup(InviteError),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    /// A request to the cluster has failed.
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+impl From<InviteError> for AccessError {
+    fn from(error: InviteError) -> AccessError {
+        match error {
+            InviteError::Failed(error) => AccessError::Failed(error),
+            error => AccessError::Setup(error),
+        }
+    }
+}
