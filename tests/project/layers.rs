@@ -42,7 +42,10 @@ const LAYERS: &[LayeredDir] = &[
         path: "core/event_loop",
         bottom_up: &[&["threads"], &["handle"], &["membership"]],
     },
-    LayeredDir { path: "core/join", bottom_up: &[&["certificates", "new_board"], &["cluster"]] },
+    LayeredDir {
+        path: "core/join",
+        bottom_up: &[&["certificates", "new_board", "registry"], &["cluster"]],
+    },
     LayeredDir { path: "core/auth", bottom_up: &[&["credentials"], &["access"]] },
     LayeredDir {
         path: "devices/logic/controller",

@@ -40,7 +40,7 @@ mod board_call_handlers;
 mod board_calls;
 pub mod calls;
 pub mod codec;
-pub mod discovery;
+mod discovery;
 mod extension;
 mod frontend;
 #[cfg(feature = "grpc")]

@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 
 use solder_http::RequestClass;
+use solder_join::registry::{self, DiscoveryPath};
 
 use super::calls::{self, Endpoint, calls};
-use super::discovery::{self, DiscoveryPath};
 
 /// The handler that a path selects.
 #[derive(Clone)]
@@ -213,7 +213,7 @@ fn find_by_whole_path(path: &str) -> Route {
         "/openapi.json" => Route::OpenApi,
         path if path.starts_with("/v3/") => Route::UnknownCall,
         path if strip_segment(path, "/v2/keys").is_some() => Route::V2Keys,
-        path => match discovery::find(path) {
+        path => match registry::find(path) {
             Some(parsed) => Route::Discovery(parsed),
             None => single_check(path).map_or(Route::NotFound, Route::Probe),
         },

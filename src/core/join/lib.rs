@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `new_board` | join URLs; finding or founding a cluster, and asking to join it |
 //! | `cluster` | [`Joining`], which issues invitations and admits the board |
+//! | [`registry`] | what a discovery service stores: the boards that have registered under a token |
 //! | [`certificates`] | this board's keys, the cluster's CA, and HTTPS certificates |
 //!
 //! The protocol between the two sides, with its proof of the secret, is in `exchange/join` and
@@ -13,6 +14,7 @@
 pub mod certificates;
 mod cluster;
 mod new_board;
+pub mod registry;
 
 pub use self::cluster::{
     InvitationInfo, InvitationOptions, InviteError, JoinRole, Joining, NewInvitation,

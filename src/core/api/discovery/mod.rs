@@ -5,11 +5,13 @@
 //! ```text
 //!   request                            module     result
 //!   POST /new?size=3                   tokens     a URL, http://HOST/<token>
-//!   GET  /<token>/_config/size         registry   3
-//!   GET  /<token>                      registry   the registered boards, in order
+//!   GET  /<token>/_config/size         document   3
+//!   GET  /<token>                      document   the registered boards, in order
 //!   PUT  /<token>/<id>                 register   registers a board
 //!   GET  /<token>?wait=true&waitIndex  poll       waits for the next board
 //! ```
+//!
+//! `solder_join::registry` has the paths and the contents of a token.
 //!
 //! A token is stored as a few ordinary keys, named as in etcd's v3 discovery. They share one lease,
 //! so they expire together. Each token has its own sequence of v2 indexes: the size has index 1,
@@ -27,11 +29,9 @@
 
 mod document;
 mod error;
-mod path;
 mod poll;
 mod rate_limit;
 mod register;
-mod registry;
 mod tokens;
 
 use std::time::Duration;
@@ -40,14 +40,12 @@ use solder_auth::Need;
 use solder_base::types::{Error, limits};
 use solder_event_loop::Authority;
 use solder_http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
+use solder_join::registry::{DiscoveryPath, Registry, RegistryNode, Token};
 
 use self::error::{DiscoveryError, DiscoveryResult, V2Error, V2ErrorKind};
-pub use self::path::Token;
-pub(super) use self::path::{DiscoveryPath, find};
 use self::poll::WaitFilter;
 pub(super) use self::rate_limit::TokenRateLimiter;
-use self::register::register;
-pub use self::registry::{Registry, RegistryNode};
+use self::register::{read_registry, register};
 use crate::Api;
 use crate::auth::Caller;
 use crate::codec::query::{self, Query};
@@ -145,7 +143,7 @@ async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) 
         return poll::wait(api, token, filter, exchange).await;
     }
 
-    let registry = Registry::read(api, token).await?;
+    let registry = read_registry(api, token).await?;
     let index = registry.index();
     let body = if name.is_empty() {
         document::directory(token, &registry)

@@ -5,8 +5,8 @@ use solder_engine::WatchUpdate;
 use solder_mvcc::watch::{WatchId, WatchRequest};
 
 use super::{
-    Api, ApiError, DiscoveryResult, Exchange, Registry, RegistryNode, Token, document, reply,
-    status,
+    Api, ApiError, DiscoveryResult, Exchange, Registry, RegistryNode, Token, document,
+    read_registry, reply, status,
 };
 use crate::calls::next_while_connected;
 
@@ -44,7 +44,7 @@ pub(super) async fn wait(
     stream.create(WatchId(0), request)?;
 
     loop {
-        let registry = Registry::read(api, token).await?;
+        let registry = read_registry(api, token).await?;
         let index = registry.index();
         if filter.min_index == 0 {
             filter.min_index = index + 1;

@@ -10,11 +10,11 @@
 
 use std::sync::Arc;
 
-use solder_api::discovery::{Registry, Token};
 use solder_base::types::{
     ClusterId, Command, Entry, EntryId, LeaseId, Membership, NodeId, Outcome, Payload, ProposalId,
     PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
+use solder_join::registry::{Registry, Token};
 use solder_join::{RegisteredBoard, Registrations};
 use solder_mvcc::store::{Options, RangeCursor, RevRecord, SliceLimits, Store};
 use test_support::store::{SimBackend, StoreExt as _};

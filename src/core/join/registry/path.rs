@@ -18,11 +18,11 @@ const TOKEN_DIGITS: usize = 32;
 const ID_BYTES_MAX: usize = 64;
 
 /// The path of the cluster size, relative to the token.
-pub(super) const SIZE_PATH: &str = "_config/size";
+pub const SIZE_PATH: &str = "_config/size";
 
 /// A parsed discovery path.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum DiscoveryPath {
+pub enum DiscoveryPath {
     New,
     /// A token and the path under it: empty (the token itself), `_config/size`, or a member ID.
     Token(Token, String),
@@ -33,7 +33,7 @@ pub(crate) enum DiscoveryPath {
 pub struct Token(String);
 
 /// Parses a path. Returns `None` if it is not a discovery path.
-pub(crate) fn find(path: &str) -> Option<DiscoveryPath> {
+pub fn find(path: &str) -> Option<DiscoveryPath> {
     if path == "/new" {
         return Some(DiscoveryPath::New);
     }
@@ -50,7 +50,7 @@ pub(crate) fn find(path: &str) -> Option<DiscoveryPath> {
 
 /// Returns whether `name` is a valid member ID. An ID must not need escaping, in a path or
 /// elsewhere.
-pub(super) fn is_id(name: &str) -> bool {
+pub fn is_id(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
     (1..=ID_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain)
 }
@@ -61,11 +61,11 @@ impl Token {
     }
 
     /// The range of marker keys, one for each token.
-    pub(super) fn all_markers() -> KeyRange {
+    pub fn all_markers() -> KeyRange {
         KeyRange::prefix(b"/_etcd/tokens/")
     }
 
-    pub(super) fn marker_key(&self) -> Bytes {
+    pub fn marker_key(&self) -> Bytes {
         format!("/_etcd/tokens/{self}").into_bytes().into()
     }
 

@@ -1,9 +1,12 @@
-//! The contents of a discovery token, and the transaction that adds a member. This file does no
-//! I/O, so that `tests/core/cluster/joining/simulation` can try every order of events.
+//! The contents of a discovery token, and the transaction that adds a member. This module does no
+//! I/O, so that `tests/core/cluster/joining/simulation` can try every order of events. The discovery
+//! service's HTTP handlers are in `solder_api`.
 //!
 //! A *token* is the ID in a discovery URL. The boards of a new cluster register under it to find
 //! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and
 //! so on for the members in the order of registration.
+
+mod path;
 
 use solder_base::types::txn::put;
 use solder_base::types::{
@@ -11,8 +14,7 @@ use solder_base::types::{
 };
 use solder_mvcc::store::RevRecord;
 
-use super::path::{SIZE_PATH, is_id};
-use super::{Token, V2Error, V2ErrorKind};
+pub use self::path::{DiscoveryPath, SIZE_PATH, Token, find, is_id};
 
 /// The index of the size entry. The members' indexes follow it.
 const SIZE_INDEX: u64 = 1;
@@ -106,62 +108,6 @@ impl Registry {
             compare: vec![token_exists, no_newer_member],
             success: vec![put(token.member_key(id), value, self.lease)],
             failure: Vec::new(),
-        }
-    }
-}
-
-/// Validates a registration. It can never be removed, so an invalid one would break the token for
-/// all boards.
-pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error> {
-    if id.is_empty() || id == SIZE_PATH {
-        return Err(V2ErrorKind::READ_ONLY.with_cause("a token cannot be changed"));
-    }
-    if !is_id(id) {
-        let cause = "an ID must be at most 64 letters, digits, hyphens and dots";
-        return Err(V2ErrorKind::INVALID_FIELD.with_cause(cause));
-    }
-
-    if value.len() > limits::DISCOVERY_VALUE_BYTES_MAX || !value.split(',').all(is_named_url) {
-        let cause = format!(
-            "the value must be NAME=URL[,NAME=URL] and at most {} bytes long",
-            limits::DISCOVERY_VALUE_BYTES_MAX
-        );
-        return Err(V2ErrorKind::INVALID_FIELD.with_cause(cause));
-    }
-    Ok(())
-}
-
-/// Returns whether `text` has the form `NAME=URL`.
-fn is_named_url(text: &str) -> bool {
-    text.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn validates_the_id_and_value_of_a_registration() {
-        let longest = format!("a=http://{}", "b".repeat(limits::DISCOVERY_VALUE_BYTES_MAX - 9));
-
-        for good in ["a=http://b:1", "a=http://b:1,a=https://[::1]:2", &longest] {
-            assert!(validate_registration("8e9e05c52164694d", good).is_ok(), "{good}");
-        }
-
-        for bad in [
-            "",
-            "a",
-            "=http://b:1",
-            "a=b",
-            "a=http://b:1,",
-            "a=http://b:1,c",
-            &format!("{longest}b"),
-        ] {
-            assert!(validate_registration("8e9e05c52164694d", bad).is_err(), "{bad}");
-        }
-
-        for bad in ["", SIZE_PATH, "_config", "a/b"] {
-            assert!(validate_registration(bad, "a=http://b:1").is_err(), "{bad}");
         }
     }
 }
