@@ -13,6 +13,7 @@ use solder_mvcc::store::{
     Lmdb, Loss, Options, RangeCursor, ReadError, RecheckScope, RevRecord, Store, StoreError,
 };
 use solder_replica::snapshot::{self, Salvage, SnapshotCursor, SnapshotScope, next_chunk};
+use solder_wal::WalDirectory;
 use tempfile::TempDir;
 use test_support::store::StoreExt as _;
 
@@ -178,7 +179,9 @@ impl Trial {
             RecheckScope { durable: store.applied().index, is_alone: true, may_salvage: true };
         let wal = self.sample.0.join("wal");
         let job = store.start_recheck(scope, Vec::new());
-        let Ok(rechecked) = job.run(&|database| snapshot::entries_after(&wal, database)) else {
+        let Ok(rechecked) = job.run(&|database| {
+            snapshot::entries_after(&mut WalDirectory::open_read_only(&wal).ok()?, database)
+        }) else {
             return Verdict::Reported;
         };
 
