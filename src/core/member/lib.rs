@@ -2,10 +2,10 @@
 //! for health, joining and access, and serves the requests of clients. This crate is internal, and
 //! its API may change at any time.
 //!
-//! [`open()`] loads a data directory, and [`start()`] shows how the parts are connected. `Member` itself
-//! has the reads, the watches and the member's identity. Every other call belongs to one area, such
-//! as `member.auth()`. Writing keys takes a [`RunningMember`]. [`Cluster`] is the narrow handle for
-//! extensions, and [`recipes`] builds locks and elections on `Member`.
+//! [`open()`] loads a data directory, and [`start()`] shows how the parts are connected. `Member`
+//! itself has the reads, the watches and the member's identity. Every other call belongs to one
+//! area, such as `member.auth()`. Writing keys takes a [`RunningMember`]. [`Cluster`] is the narrow
+//! handle for extensions, and [`recipes`] builds locks and elections on `Member`.
 //!
 //! Sockets, HTTP and permission checks live in other crates.
 

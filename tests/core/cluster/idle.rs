@@ -40,10 +40,10 @@ fn check_wakeup_rates(cluster: &Cluster, limits: &[WakeupLimit]) -> Result<(), S
 /// through the ticks that have no effect. A learner that woke for every tick would exceed its
 /// limit.
 ///
-/// The limits also check how the main thread sleeps (`src/core/event_loop/handle/block_on.rs`). Under load,
-/// it sleeps in `async_io::block_on`, where each event wakes a background thread about ten times.
-/// When idle, it leaves the sockets to that thread, and an event costs two wake-ups. A member that
-/// stayed in the first mode would exceed its limit.
+/// The limits also check how the main thread sleeps (`src/core/event_loop/handle/block_on.rs`).
+/// Under load, it sleeps in `async_io::block_on`, where each event wakes a background thread about
+/// ten times. When idle, it leaves the sockets to that thread, and an event costs two wake-ups. A
+/// member that stayed in the first mode would exceed its limit.
 #[test]
 #[ignore = "slow"]
 fn idle_members_rarely_wake() {

@@ -1,6 +1,6 @@
 //! The contents of a discovery token, and the transaction that adds a member. This module does no
-//! I/O, so that `tests/core/cluster/joining/simulation` can try every order of events. The discovery
-//! service's HTTP handlers are in `solder_api`.
+//! I/O, so that `tests/core/cluster/joining/simulation` can try every order of events. The
+//! discovery service's HTTP handlers are in `solder_api`.
 //!
 //! A *token* is the ID in a discovery URL. The boards of a new cluster register under it to find
 //! each other. Each entry has an index, as in etcd's v2 API: 1 for the cluster size, then 2, 3 and
