@@ -92,7 +92,9 @@ impl Simulation {
 
     /// Returns whether clients may get wrong results from a node, which Solder cannot know yet.
     pub fn is_tainted(&self, id: NodeId) -> bool {
-        self.nodes[&id].storage.damage.is_store_suspect || self.is_diverged(id)
+        self.nodes[&id].storage.damage.is_store_suspect
+            || self.is_diverged(id)
+            || self.checkers.policies.doubtful.contains(&id)
     }
 
     /// A store may only stop if the simulator has given it a reason.
@@ -107,12 +109,14 @@ impl Simulation {
     }
 
     pub fn on_rechecked(&mut self, id: NodeId, result: &Result<Rechecked, RecheckError>) {
-        if result.is_ok() {
-            self.node_mut(id).storage.damage.clear_suspicion();
-        }
-        if let Ok(Rechecked::Salvaged) = result {
-            self.stats.stores_salvaged += 1;
-            self.expect_lost_history();
+        match result {
+            Ok(Rechecked::Intact(_)) => self.node_mut(id).storage.damage.clear_suspicion(),
+            // The node may still crash before it uses the salvaged copy.
+            Ok(Rechecked::Salvaged) => {
+                self.stats.stores_salvaged += 1;
+                self.expect_lost_history();
+            }
+            Err(_) => {}
         }
     }
 

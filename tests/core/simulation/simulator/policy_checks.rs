@@ -3,7 +3,8 @@
 //!
 //! - **Conflicts.** Only a member that has applied an entry wrongly causes a dispute. It is replaced
 //!   if two others agree against it, and otherwise stops serving, also after a restart. One such
-//!   member never gets an intact store replaced.
+//!   member never gets an intact store replaced. If a copy has hidden a wrong result from the
+//!   running checksum, the next compaction reveals it.
 //! - **Quotas and alarms.** The data stays near the smallest voter's quota. An alarm names only a
 //!   member with a full disk or a small quota.
 //! - **Leases** do not expire early.
@@ -12,10 +13,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{
-    AlarmAction, AlarmKind, Command, Entry, LeaseId, NodeId, Outcome, Payload,
+    AlarmAction, AlarmKind, Command, Entry, KeyRev, LeaseId, NodeId, Outcome, Payload,
 };
 
-use super::node::WRITE_OVERDUE;
+use super::node::{NodeProcess, StoreContents, WRITE_OVERDUE};
 use super::simulation::Simulation;
 use super::{Micros, SECOND, SimResult};
 
@@ -26,6 +27,9 @@ const RESIGN_TIME: Micros = 3 * SECOND;
 pub struct PolicyChecker {
     /// The nodes whose results have differed from the reference at any time.
     diverged: BTreeSet<NodeId>,
+    /// The nodes that may have received wrong records in a copy, or kept their own through one. A
+    /// copy brings the sender's running checksum, which then says nothing about those records.
+    pub doubtful: BTreeSet<NodeId>,
     pub outvoted: BTreeSet<NodeId>,
     /// When each lease may expire at the earliest.
     lease_deadlines: BTreeMap<LeaseId, Micros>,
@@ -35,13 +39,27 @@ pub struct PolicyChecker {
 impl Simulation {
     /// Called when a node has applied an entry with another result than the reference store.
     pub fn on_wrong_result(&mut self, id: NodeId, violation: String) -> SimResult {
-        let has_cause =
-            self.nodes[&id].storage.damage.injections > 0 || self.stats.diverged_chunks > 0;
+        let has_cause = self.nodes[&id].storage.damage.injections > 0
+            || self.checkers.policies.doubtful.contains(&id);
         if !has_cause {
             return Err(violation);
         }
         self.checkers.policies.diverged.insert(id);
         Ok(())
+    }
+
+    pub fn on_chunk_read(&mut self, sender: NodeId, receiver: NodeId) {
+        if self.is_diverged(sender) || self.checkers.policies.doubtful.contains(&sender) {
+            self.checkers.policies.doubtful.insert(receiver);
+        }
+    }
+
+    /// The receiver keeps its records up to `cursor`.
+    pub fn on_copy_begun(&mut self, id: NodeId, cursor: KeyRev) {
+        let PolicyChecker { diverged, doubtful, .. } = &mut self.checkers.policies;
+        if cursor > KeyRev::default() && diverged.contains(&id) {
+            doubtful.insert(id);
+        }
     }
 
     pub fn check_dispute_has_cause(&self, id: NodeId) -> SimResult {
@@ -53,9 +71,10 @@ impl Simulation {
 
     /// Called when the engine gives up its store because others disagree.
     pub fn check_outvoted(&mut self, id: NodeId) -> SimResult {
-        let PolicyChecker { diverged, outvoted, .. } = &mut self.checkers.policies;
-        if !diverged.contains(&id) && diverged.len() < 2 && !self.config.may_fork() {
-            return Err(format!("{id} gives up its intact store for that of {diverged:?}"));
+        let PolicyChecker { diverged, doubtful, outvoted, .. } = &mut self.checkers.policies;
+        let wrong = &*diverged | doubtful;
+        if !wrong.contains(&id) && wrong.len() < 2 && !self.config.may_fork() {
+            return Err(format!("{id} gives up its intact store for that of {wrong:?}"));
         }
         outvoted.insert(id);
         self.stats.stores_outvoted += 1;
@@ -74,18 +93,31 @@ impl Simulation {
     /// Returns the members whose results are wrong now, and the other members.
     fn split_by_results(&self) -> (Vec<NodeId>, Vec<NodeId>) {
         let Some(reference) = &self.checkers.reference else { return Default::default() };
-        reference.store.membership().members().partition(|&id| self.is_diverged(id))
+        let has_wrong_records = |id| {
+            let is_level = |it: &NodeProcess| it.store().applied() == reference.store.applied();
+            self.checkers.policies.doubtful.contains(&id)
+                && self.nodes[&id].process.as_ref().is_some_and(is_level)
+                && self.contents(id).is_some_and(|contents| {
+                    contents != StoreContents::read(&reference.store, false).unwrap()
+                })
+        };
+        let members = reference.store.membership().members();
+        members.partition(|&id| self.is_diverged(id) || has_wrong_records(id))
+    }
+
+    fn contents(&self, id: NodeId) -> Option<StoreContents> {
+        let process = self.nodes[&id].process.as_ref().filter(|it| it.has_readable_store())?;
+        StoreContents::read(process.store(), false).ok()
     }
 
     /// Returns whether all members have the same wrong results. Solder cannot notice that. It needs
     /// a member that is alone, or that has sent its store before anybody noticed.
     pub fn has_wrong_data_won(&self) -> bool {
         let (wrong, others) = self.split_by_results();
-        let hashes: BTreeSet<_> =
-            wrong.iter().map(|&id| self.process(id).store().state_hash()).collect();
+        let has_spread = !self.checkers.policies.doubtful.is_empty();
         others.is_empty()
-            && hashes.len() == 1
-            && (wrong.len() == 1 || self.stats.diverged_chunks > 0)
+            && (wrong.len() == 1 || has_spread)
+            && wrong.array_windows().all(|&[a, b]| self.contents(a) == self.contents(b))
     }
 
     /// Fails while a wrong result has yet to be replaced.
@@ -105,9 +137,14 @@ impl Simulation {
             !self.is_running(id) || self.process(id).engine.store_report().is_incomplete
         };
 
-        // Two intact members outvote one. A wrong copy that has spread gives no such certainty.
+        // A wrong copy that has spread may have the majority.
+        if !self.checkers.policies.doubtful.is_empty() {
+            return !wrong.is_empty() && wrong.iter().chain(&others).any(has_stopped);
+        }
+
+        // Two intact members outvote one.
         let witnesses = others.iter().filter(|&&id| self.is_intact(id)).count();
-        let is_decidable = wrong.len() == 1 && witnesses >= 2 && self.stats.diverged_chunks == 0;
+        let is_decidable = wrong.len() == 1 && witnesses >= 2;
         !wrong.is_empty() && !is_decidable && wrong.iter().all(has_stopped)
     }
 }
@@ -151,7 +188,7 @@ impl Simulation {
 
     fn check_alarm_has_cause(&self, member: NodeId, kind: AlarmKind) -> SimResult {
         let has_cause = match kind {
-            AlarmKind::Corrupt => self.stats.damage_injected > 0,
+            AlarmKind::Corrupt => self.stats.damage_injected + self.stats.altered_entries > 0,
             AlarmKind::NoSpace => {
                 let could_vote = member.0 <= self.config.voters || self.config.autopilot.is_some();
                 let has_small_quota = could_vote && self.config.quota_of(member).is_some();

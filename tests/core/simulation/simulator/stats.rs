@@ -131,7 +131,6 @@ define_stats! {
     comparisons,
     /// Entries that a store has applied wrongly, and the chunks that such a store has sent.
     altered_entries,
-    diverged_chunks,
     stores_outvoted,
     /// Runs that ended with a conflict between results.
     runs_in_conflict,

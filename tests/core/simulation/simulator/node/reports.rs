@@ -76,8 +76,11 @@ impl Simulation {
         }
 
         match done {
-            TransferDone::Read { .. } if self.is_diverged(id) => self.stats.diverged_chunks += 1,
-            TransferDone::Begun { .. } => self.node_mut(id).storage.damage.has_partial_copy = true,
+            TransferDone::Read { peer, .. } => self.on_chunk_read(id, *peer),
+            TransferDone::Begun { after, .. } => {
+                self.node_mut(id).storage.damage.has_partial_copy = true;
+                self.on_copy_begun(id, *after);
+            }
             TransferDone::Finished { at, .. } => self.on_snapshot_installed(id, *at)?,
             _ => {}
         }

@@ -38,6 +38,8 @@ impl Simulation {
 
         if self.config.quota_bytes.is_some() {
             self.free_space(node)
+        } else if self.phase == Phase::Recovery && !self.checkers.policies.doubtful.is_empty() {
+            self.compact(node, |_| Ok(()))
         } else if self.phase == Phase::Faults && self.rng.one_in(8) {
             let reply = StoreReply::new();
             let request = Request::Store(StoreJob::Defragment(reply.clone()));
@@ -70,12 +72,20 @@ impl Simulation {
 
         let delete = DeleteRangeRequest { range: KeyRange::prefix(b"x"), prev_kv: false };
         self.propose(node, Command::DeleteRange(delete), move |sim, _| {
-            let revision = sim.process(node).engine.status().data.revision;
-            sim.expect_compaction(revision);
-            sim.propose(node, Command::Compact { revision }, move |sim, _| {
+            sim.compact(node, move |sim| {
                 alarms.into_iter().try_for_each(|(member, _)| sim.disarm(node, member))
             })
         })
+    }
+
+    fn compact(
+        &mut self,
+        node: NodeId,
+        then: impl FnOnce(&mut Simulation) -> SimResult + 'static,
+    ) -> SimResult {
+        let revision = self.process(node).engine.status().data.revision;
+        self.expect_compaction(revision);
+        self.propose(node, Command::Compact { revision }, move |sim, _| then(sim))
     }
 
     fn disarm(&mut self, node: NodeId, member: NodeId) -> SimResult {

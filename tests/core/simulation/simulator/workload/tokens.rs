@@ -95,7 +95,7 @@ impl Simulation {
 
     /// Damaged rows may have added or dropped any token, and a snapshot may have passed that on.
     fn has_exact_tokens(&self, id: NodeId) -> bool {
-        self.nodes[&id].storage.damage.injections == 0 && self.stats.diverged_chunks == 0
+        self.nodes[&id].storage.damage.injections == 0 && self.checkers.policies.doubtful.is_empty()
     }
 
     pub fn on_access_rows(&mut self, id: NodeId, rows: Vec<TokenRow>) -> SimResult {
