@@ -148,8 +148,8 @@ impl Loader<'_> {
         let Loader { options, host, repairs, .. } = self;
         let inbox = Arc::new(ReportInbox::default());
         let scrub = WalScrub::new(repairs.clone(), options.auto_repair);
-        let wal =
-            WalWorker::new(wal, store.membership().clone(), scrub, host.clone(), inbox.clone());
+        let members = replica.node().membership().clone();
+        let wal = WalWorker::new(wal, members, scrub, host.clone(), inbox.clone());
 
         let loaded = LoadedMember {
             leases: if store.is_damaged() { Vec::new() } else { store.leases()? },

@@ -145,6 +145,11 @@ impl<D: Disk> WalWorker<D> {
         if self.has_space { self.scrub.deadline(now) } else { Some(now + RETRY_DELAY) }
     }
 
+    /// The members that the header of the next segment will name.
+    pub fn members(&self) -> &Membership {
+        &self.members
+    }
+
     /// The worker must not be used any more.
     pub fn has_failed(&self) -> bool {
         self.has_failed

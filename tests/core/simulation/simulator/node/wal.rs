@@ -13,7 +13,7 @@ use test_support::checkers::CheckResult;
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;
 
-use super::Task;
+use super::{NodeProcess, Task};
 use crate::simulator::simulation::Simulation;
 use crate::simulator::{Micros, SimResult};
 
@@ -96,12 +96,15 @@ impl Simulation {
 
     pub(super) fn write_wal(&mut self, id: NodeId) -> SimResult {
         let now = self.now;
-        let thread = &mut self.process_mut(id).wal_thread;
+        let NodeProcess { wal_thread: thread, engine, .. } = self.process_mut(id);
         if thread.worker.has_failed() {
             return Ok(());
         }
 
         thread.accept_jobs();
+        if thread.worker.members() != engine.raft().membership() {
+            return Err(format!("the WAL of {id} would record outdated members"));
+        }
         let records = thread.worker.write(&mut NoFiller);
         let needs_sync = !records.is_empty();
         thread.unsynced = Some((records, now));
