@@ -133,6 +133,9 @@ part_seeds() {
     step run_seeds 400..10000 simulation guarantees_hold_under_random_faults
     step run_seeds 0..500 simulation guarantees_hold_when_members_relay_entries
     step run_seeds 300..1500 simulation guarantees_hold_under_storage_damage
+    step run_seeds 90..1000 simulation wrong_results_are_replaced_or_stop_the_member
+    step run_seeds 60..500 simulation quotas_hold_and_their_alarms_end
+    step run_seeds 60..500 simulation intact_stores_return_after_read_errors
     step run_seeds 90..1000 simulation writes_survive_a_power_cut_with_late_boards
     step run_seeds 6..30 simulation writes_continue_while_a_quorum_has_disk_space
     step run_seeds 600..3000 replica nothing_synced_is_lost_and_nothing_is_invented

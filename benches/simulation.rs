@@ -2,7 +2,7 @@
 //!
 //! Run it with `cargo bench --bench simulation`.
 
-#[allow(dead_code, reason = "the benchmark only runs clusters without faults")]
+#[allow(dead_code, unused_imports, reason = "the benchmark only runs clusters without faults")]
 #[path = "../tests/core/simulation/simulator/mod.rs"]
 mod simulator;
 
