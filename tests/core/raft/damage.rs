@@ -1,7 +1,7 @@
 //! Decisions of a member with damaged storage that the cluster simulator rarely or never reaches.
 
 use solder_base::types::{
-    Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProcessStart,
+    Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProcessStart, ProposalId,
     StartHistory, Term,
 };
 use solder_raft::{
@@ -192,6 +192,15 @@ fn trusts_one_of_two_voters_only_if_it_has_all_committed_entries() {
     assert!(grants(loss(3), &[PARTNER, INTACT]));
 }
 
+#[test]
+fn votes_for_a_partner_that_has_caught_up_since_its_handshake() {
+    let loss = WalLoss { members: voters(2), committed: LAST, ..WalLoss::default() };
+    let mut node = start(voters(2), Some(loss), true);
+    node.on_handshake(NodeId(2), PeerMemory { last: EntryId::new(5, 9), ..PARTNER });
+
+    assert!(grants_vote(&mut node, 2, 6));
+}
+
 /// One of five voters has lost its vote for 5, which campaigns in term 6 and has not connected. The
 /// others confirm 2 as the leader of term 5.
 fn recover_without_the_candidate(is_wal_damaged: bool) -> Node {
@@ -287,6 +296,26 @@ fn a_leader_learns_only_of_commits_in_its_own_log() {
 
     node.learn_committed(EntryId::new(6, 11));
     assert_eq!(node.commit(), Index(11));
+}
+
+/// A peer would accept an empty probe. The leader would then send its whole window again, each time
+/// that small entries overtake the large one.
+#[test]
+fn a_probe_includes_a_large_first_entry() {
+    let mut node = start(voters(3), None, true);
+    deliver(&mut node, 2, 5, Message::TimeoutNow);
+    node.persisted(WriteTicket(1));
+    deliver(&mut node, 2, 6, Message::VoteResponse { pre: false, granted: true });
+    deliver(&mut node, 2, 6, Message::AppendAccepted { matched: Index(11) });
+    node.propose(ProposalId { origin: OWN_ID, number: 1 }, vec![0; 20_000].into());
+    node.ready();
+
+    let hint = EntryId::new(6, 11);
+    let rejection = Message::AppendRejected { prev: Index(12), hint, catching_up: false };
+    let sent = deliver(&mut node, 2, 6, rejection);
+
+    let [Message::Append { prev, entries, .. }] = &sent[..] else { panic!("{sent:?}") };
+    assert_eq!((*prev, entries.len()), (hint, 1));
 }
 
 #[test]

@@ -1,3 +1,4 @@
-//! Tests of snapshots. `tests/core/simulation` tests the replica itself.
+//! Tests of snapshots and store copies. `tests/core/simulation` tests the replica itself.
 
 pub(crate) mod snapshot;
+mod transfer;

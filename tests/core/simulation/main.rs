@@ -163,13 +163,6 @@ fn a_start_on_a_full_disk_is_no_rollback() {
     }
 }
 
-/// In these seeds, a quorum loses a whole term while a member copies the store, and uses it again.
-#[test]
-fn resumed_copy_does_not_mix_two_histories() {
-    for seed in [21_786, 48_037] {
-        run_all(&(seed..seed + 1), Config::with_bad_cards);
-    }
-}
 
 /// Each check for forks must itself find a deliberate bug.
 #[test]
@@ -192,25 +185,8 @@ fn fork_checks_find_deliberate_bugs() {
     }
 }
 
-/// The leader is removed during a repair, and the only intact voter had lagged when it connected.
-#[test]
-fn a_repair_continues_when_the_cluster_shrinks_to_two_voters() {
-    run_all(&(79_309..79_310), Config::with_damage);
-}
 
-/// A voter loses its WAL while it believes that a learner is still rolled back, and needs that
-/// learner's handshake to vote for the other voter.
-#[test]
-fn a_voter_learns_of_a_learners_recovery_without_a_leader() {
-    run_all(&(2_021_120..2_021_121), Config::with_damage);
-}
 
-/// Small entries keep overtaking a large entry. If the probe lacks the large entry, the leader sends
-/// its whole window after each rejection, and the run never ends.
-#[test]
-fn a_large_entry_that_is_overtaken_causes_no_flood_of_appends() {
-    run_all(&(3_045_227..3_045_228), Config::random);
-}
 
 /// In a large cluster, learners get their entries from other members instead of the leader.
 #[test]
