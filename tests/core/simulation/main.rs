@@ -163,7 +163,6 @@ fn a_start_on_a_full_disk_is_no_rollback() {
     }
 }
 
-
 /// Each check for forks must itself find a deliberate bug.
 #[test]
 #[ignore = "slow"]
@@ -184,9 +183,6 @@ fn fork_checks_find_deliberate_bugs() {
         eprintln!("{bug:?}: seed {seed}");
     }
 }
-
-
-
 
 /// In a large cluster, learners get their entries from other members instead of the leader.
 #[test]

@@ -64,7 +64,9 @@ impl Alarms {
         self.apply_corrupt_alarm(view, &[]);
         self.adopt_alarm(view);
 
-        if view.has_others() && view.node().term() > Term(0) {
+        // A member that is catching up may know neither its term nor the other members.
+        let node = view.node();
+        if node.is_catching_up() || (view.has_others() && node.term() > Term(0)) {
             self.restart = Restart::Recent;
         }
     }
