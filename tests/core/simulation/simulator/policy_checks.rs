@@ -165,11 +165,8 @@ impl Simulation {
             Command::LeaseGrant { id, ttl_s } => {
                 deadlines.entry(id).or_insert(self.now + ttl_s as u64 * SECOND);
             }
-            // A client's revocation is valid in any term. If the lease was due, its expiry may still
-            // be on its way. As in etcd, that would end a new lease with the same ID.
-            Command::LeaseRevoke { id, only_in: None } => {
-                deadlines.retain(|&other, deadline| other != id || *deadline <= self.now)
-            }
+            // Only an expiry is tied to a term. A client's revocation keeps the deadline, because a
+            // lagging leader may still expire the old lease. As in etcd, that ends a new one with its ID.
             Command::LeaseRevoke { id, only_in: Some(_) } => {
                 self.stats.leases_expired += 1;
                 if deadlines.remove(&id).is_some_and(|deadline| self.now < deadline) {
