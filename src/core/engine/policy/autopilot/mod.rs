@@ -82,6 +82,7 @@ impl Autopilot {
 
         self.advisor.reset_leader_view();
         self.checked_at = None;
+        self.is_founding = false;
         self.role_reasons.clear();
         self.ca_key.clear_awaiting();
         self.hardware_clashes.clear();
