@@ -317,8 +317,11 @@ impl Autopilot {
             return Some(Command::Autopilot(change));
         }
 
-        if !self.hardware_clashes.is_empty() {
-            let members = self.hardware_clashes.clone();
+        let has_hardware_id =
+            |id: &NodeId| view.member_table.row(*id).is_some_and(|row| !row.board.is_empty());
+        let members: Vec<_> =
+            self.hardware_clashes.iter().copied().filter(has_hardware_id).collect();
+        if !members.is_empty() {
             return Some(Command::Amend { members, since_s: None, board: Some(Bytes::default()) });
         }
 
