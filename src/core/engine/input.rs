@@ -25,7 +25,7 @@ pub struct Inputs {
 /// What the periodic checks need to know about the world.
 #[derive(Default)]
 pub struct Observations {
-    /// The time of day is only shown to operators, and decides nothing.
+    /// The time of day decides nothing. Changes of roles record it, to show it to operators.
     pub unix_time_s: u64,
     /// When the oldest write began that the disk should have finished by now.
     pub overdue_write: Option<Instant>,

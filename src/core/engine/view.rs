@@ -69,7 +69,8 @@ impl View {
         if self.is_leader() { Some(self.node().term()) } else { None }
     }
 
-    /// Returns whether `id` is this member, or responds to this member as the leader.
+    /// Returns whether `id` is this member, or responds to this member as the leader. A follower
+    /// knows this of no other member, not even of the leader.
     pub(crate) fn is_online(&self, id: NodeId) -> bool {
         id == self.id() || self.node().is_responsive(id)
     }

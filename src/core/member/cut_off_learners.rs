@@ -50,7 +50,7 @@ impl Member {
             if let Some(Hub { voter, learner }) = found
                 && found == previous
             {
-                self.engine.control(Control::HandOverForLearner { to: voter, learner: learner });
+                self.engine.control(Control::HandOverForLearner { to: voter, learner });
             }
             previous = found;
         }

@@ -57,7 +57,7 @@ impl Host for BoardHost {
     }
 
     fn entries_after(&self, database: &StoreOutline) -> Option<Vec<Entry>> {
-        entries_after(&mut WalDirectory::open_read_only(&self.data_dir.join("wal")).ok()?, database)
+        entries_after(&mut WalDirectory::open_read_only(self.data_dir.join("wal")).ok()?, database)
     }
 }
 

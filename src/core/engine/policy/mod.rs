@@ -1,9 +1,9 @@
 //! The *policies*: everything that the engine decides besides serving requests.
 //!
 //! A policy is a type with private fields, or a set of functions if it needs no state. It receives
-//! events, a read-only `View`, and sometimes another policy to ask. The view has the time. It may log, but it cannot
-//! propose, send or change anything else. It returns what should happen, and the spine performs it
-//! (see `spine::policies`).
+//! events and a read-only `View`, which has the time. Some also ask another policy, and
+//! `comparisons` hands its evidence to `conflicts`. A policy may log, but it cannot propose or send
+//! anything. It returns what should happen, and the spine performs it (see `spine::policies`).
 //!
 //! | policy | decides |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Asks the policies what should happen, and performs it.
 //!
-//! The other files of `state` also call policies, to report an event or to ask for a veto. Those
+//! The other files of `spine` also call policies, to report an event or to ask for a veto. Those
 //! calls all go through `self.policies`.
 
 use std::time::Instant;

@@ -37,7 +37,7 @@ impl Salvage {
             act_as_owner(dir).map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
         let remains = open_remains(dir)?;
         let (outline, _) = remains.outline();
-        let log = WalDirectory::open_read_only(&dir.join("wal"))
+        let log = WalDirectory::open_read_only(dir.join("wal"))
             .ok()
             .and_then(|mut wal| read_wal(&mut wal, &outline));
         let lost_writes = lost_writes(&dir.join("wal"), &outline);

@@ -28,6 +28,7 @@ impl DemotionLog {
                 why => why,
             };
             log::warn!("this board is a learner now: {why}");
+            self.reason.clear();
         }
 
         self.was_voter = view.is_voter(view.id());

@@ -133,7 +133,8 @@ impl Conflicts {
             Difference::History => id != peer,
             Difference::Results(index) => {
                 let is_known = is_settled || comparison.dissenters().any(|other| other == id);
-                !comparison.is_confirmed(index) && (id != peer || !is_known)
+                let is_superseded = id == peer && is_known;
+                !(is_superseded || comparison.is_confirmed(index))
             }
         });
     }

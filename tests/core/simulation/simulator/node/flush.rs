@@ -75,12 +75,12 @@ impl Simulation {
         if !thread.is_busy && !thread.tasks.is_empty() {
             thread.is_busy = true;
             thread.writing_since = Some(now);
-            self.schedule_flush_step(id, Task::RunFlushTask);
+            self.schedule_flush_step(id, Task::RunFlush);
         }
     }
 
     pub(super) fn run_flush_task(&mut self, id: NodeId) -> SimResult {
-        if self.retry_if_hung(id, Task::RunFlushTask) {
+        if self.retry_if_hung(id, Task::RunFlush) {
             return Ok(());
         }
 
@@ -95,7 +95,7 @@ impl Simulation {
             _ => {}
         }
         self.process_mut(id).flush_thread.result = result;
-        self.schedule_flush_step(id, Task::FinishFlushTask);
+        self.schedule_flush_step(id, Task::FinishFlush);
         Ok(())
     }
 

@@ -166,8 +166,8 @@ pub enum Task {
     WriteWal,
     SyncWal,
     StepStore,
-    RunFlushTask,
-    FinishFlushTask,
+    RunFlush,
+    FinishFlush,
     Scan,
     /// An operator restarts a process that has halted.
     Restart,
@@ -342,8 +342,8 @@ impl Simulation {
             Task::Turn | Task::WriteWal | Task::StepStore => Ok(()),
             Task::DeliverReport => self.deliver_report(id),
             Task::SyncWal => self.sync_wal(id),
-            Task::RunFlushTask => self.run_flush_task(id),
-            Task::FinishFlushTask => self.finish_flush_task(id),
+            Task::RunFlush => self.run_flush_task(id),
+            Task::FinishFlush => self.finish_flush_task(id),
             Task::Scan => self.scan(id),
             Task::Restart => self.restart(id),
         }

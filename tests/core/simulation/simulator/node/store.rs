@@ -1,5 +1,6 @@
 //! Stands in for the store thread: calls Solder's `StoreWorker`, after a random delay.
 
+use std::mem;
 use std::time::Instant;
 
 use solder_base::types::NodeId;
@@ -55,7 +56,7 @@ impl Simulation {
         }
         while worker.step() {}
 
-        let tasks: Vec<_> = worker.flush_tasks().drain(..).collect();
+        let tasks = mem::take(worker.flush_tasks());
         let deadline = worker.deadline();
         self.stats.partial_applies +=
             u64::from(self.process(id).store().partly_applied().is_some());
