@@ -24,17 +24,13 @@ use crate::view::View;
 /// The election timeout of a board without a profile.
 const ELECTION_DEFAULT_MS: u32 = 1000;
 
-/// This leader's timeouts, if the cluster has none, or if it is the only member and its
-/// timeouts differ.
+/// This leader's timeouts, if the cluster has none.
 pub(super) fn timeouts_to_store(view: &View) -> Option<Timeouts> {
-    let (heartbeat_ms, election_ms) = view.timing.timeouts_ms();
-    if let Some(stored) = view.member_table.cluster.timeouts_ms() {
-        let is_alone = view.membership.members().count() == 1;
-        if !is_alone || stored == (heartbeat_ms, election_ms) {
-            return None;
-        }
+    if view.member_table.cluster.timeouts_ms().is_some() {
+        return None;
     }
 
+    let (heartbeat_ms, election_ms) = view.timing.timeouts_ms();
     let is_automatic = view.timing.profile_timeouts_ms.is_some();
     Some(Timeouts { heartbeat_ms, election_ms, is_automatic })
 }
