@@ -164,7 +164,7 @@ impl Simulation {
         match Command::decode(data).unwrap() {
             Command::LeaseGrant { id, ttl_s } => {
                 let deadline = deadlines.entry(id).or_insert(Micros::MAX);
-*deadline = (*deadline).min(self.now + ttl_s as u64 * SECOND);
+                *deadline = (*deadline).min(self.now + ttl_s as u64 * SECOND);
             }
             // Only an expiry is tied to a term. A client's revocation keeps the deadline, because a
             // lagging leader may still expire the old lease. As in etcd, that ends a new one with its ID.

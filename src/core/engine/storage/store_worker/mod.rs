@@ -397,7 +397,7 @@ impl StoreWorker {
         {
             let unfinished = match job {
                 OrderedJob::Apply(entries) => self.apply(entries),
-                OrderedJob::Transfer(job) => self.transfer(job),
+                OrderedJob::Transfer(job) => Ok(self.transfer(job)),
             };
 
             match unfinished {

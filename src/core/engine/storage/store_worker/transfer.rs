@@ -16,26 +16,44 @@ use crate::storage::reports::{DatabaseSpace, StorageReport};
 /// tables and the pages that lead to their rows.
 const WRITE_AMPLIFICATION: u64 = 4;
 
+enum Attempt {
+    Done,
+    MustWait,
+}
+
 impl StoreWorker {
     /// Runs one step of a transfer. Returns the job if it has to wait.
-    pub(super) fn transfer(&mut self, job: TransferJob) -> Result<Option<OrderedJob>, StoreError> {
+    pub(super) fn transfer(&mut self, job: TransferJob) -> Option<OrderedJob> {
         if !self.can_run(&job) {
             self.report_failure(&job);
-            return Ok(None);
-        }
-        if jobs::conflicts_with_flush(&job) && self.flush.is_running() {
-            // Waits for `FlushDone`.
-            return Ok(Some(OrderedJob::Transfer(job)));
+            return None;
         }
 
-        if let TransferJob::Begin { session, .. } | TransferJob::Store { session, .. } = job
+        match self.try_transfer(&job) {
+            Ok(Attempt::Done) => None,
+            Ok(Attempt::MustWait) => Some(OrderedJob::Transfer(job)),
+            Err(error) => {
+                self.fail(error);
+                self.report_failure(&job);
+                None
+            }
+        }
+    }
+
+    fn try_transfer(&mut self, job: &TransferJob) -> Result<Attempt, StoreError> {
+        if jobs::conflicts_with_flush(job) && self.flush.is_running() {
+            // Waits for `FlushDone`.
+            return Ok(Attempt::MustWait);
+        }
+
+        if let TransferJob::Begin { session, .. } | TransferJob::Store { session, .. } = *job
             && self.space == DatabaseSpace::MapFull
         {
             self.report_overflow(session);
-            return Ok(None);
+            return Ok(Attempt::Done);
         }
 
-        match self.run_transfer_step(&job) {
+        match self.run_transfer_step(job) {
             Ok(done) => {
                 // The changes of a failed flush are gone, so no retry would notice free space.
                 if matches!(job, TransferJob::Begin { .. } | TransferJob::BeginFresh { .. }) {
@@ -43,17 +61,17 @@ impl StoreWorker {
                     self.check_space();
                 }
                 self.finish_transfer_step(done)?;
-                Ok(None)
+                Ok(Attempt::Done)
             }
             Err(StoreError::Full { what }) => {
-                if let Some(session) = incoming_session(&job)
+                if let Some(session) = incoming_session(job)
                     && !self.store.is_damaged()
                     && self.store.is_at_capacity()?
                 {
                     // A recheck would count the unused pages, which were not enough.
                     self.space_check_at = None;
                     self.report_overflow(session);
-                    return Ok(None);
+                    return Ok(Attempt::Done);
                 }
 
                 if !self.work.transfer_blocked {
@@ -61,13 +79,9 @@ impl StoreWorker {
                     self.inbox.send(StorageReport::TransferDiskFull(what));
                 }
                 self.work.not_before = Some(self.host.now() + SPACE_CHECK_INTERVAL);
-                Ok(Some(OrderedJob::Transfer(job)))
+                Ok(Attempt::MustWait)
             }
-            Err(error) => {
-                self.fail(error);
-                self.report_failure(&job);
-                Ok(None)
-            }
+            Err(error) => Err(error),
         }
     }
 
