@@ -207,7 +207,10 @@ impl Simulation {
         let exceptions = membership.members().filter(|&id| !agrees(id)).count();
         // A node does not start if what is left of its WAL shows it as the only voter.
         let have_started = voters.iter().all(|&id| self.raft(id).is_some());
-        let has_partner = voters.len() == 2 && exceptions == 1 && have_started;
+        // A WAL that has lost its end may still name a removed voter as a witness.
+        let lacks_witness = membership.removed.iter().any(|&id| !self.is_intact(id))
+            && voters.iter().any(|&id| self.raft(id).is_some_and(|raft| raft.is_rolled_back()));
+        let has_partner = voters.len() == 2 && exceptions == 1 && have_started && !lacks_witness;
         if intact >= membership.quorum_size() || has_partner {
             return false;
         }
@@ -216,8 +219,13 @@ impl Simulation {
         let can_take_over = |&id: &NodeId| {
             self.is_intact(id) && self.process(id).raft().commit() >= self.checkers.highest_commit
         };
-        // Only autopilot promotes a learner.
-        let has_autopilot = self.config.autopilot.is_some();
+        // Only autopilot promotes a learner. A new voter may lose its store before it has saved a
+        // copy of the cluster's settings.
+        let knows_settings = |id| {
+            let storage = &self.nodes[id].storage;
+            storage.has_saved_access() || !storage.damage.is_store_lost
+        };
+        let has_autopilot = self.config.autopilot.is_some() && voters.iter().all(knows_settings);
         let successors =
             if voters.len() == 1 && has_autopilot { &membership.learners } else { voters };
         voters.iter().any(has_lost_wal) || !successors.iter().any(can_take_over)
@@ -235,7 +243,8 @@ impl Simulation {
         };
 
         for id in membership.members() {
-            if !self.is_intact(id) || self.nodes[&id].storage.damage.is_store_suspect {
+            let is_usable = self.is_intact(id) && self.process(id).has_readable_store();
+            if !is_usable || self.nodes[&id].storage.damage.is_store_suspect {
                 return Err(format!("{id} has not been repaired"));
             }
             if self.process(id).repairs.get().wal.is_some() {

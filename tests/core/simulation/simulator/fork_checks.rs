@@ -168,7 +168,9 @@ impl Simulation {
         // With a single voter, a learner knows that all its entries are committed.
         let damage = &self.nodes[&id].storage.damage;
         let must_know = !self.checkers.forks.had_several_voters && !damage.was_wal_damaged;
-        let is_in_lost_store = damage.is_store_lost && index <= before.applied;
+        // A store that was damaged at the start no longer tells which history it had.
+        let is_store_lost = damage.is_store_lost || self.process(id).store().lineage().is_unknown();
+        let is_in_lost_store = is_store_lost && index <= before.applied;
         if (index <= before.commit || must_know) && !is_in_lost_store {
             return Err(format!("a repair removes the committed entry {index} from {id}"));
         }

@@ -81,6 +81,8 @@ impl Simulation {
                 self.node_mut(id).storage.damage.has_partial_copy = true;
                 self.on_copy_begun(id, *after);
             }
+            // The damaged database may already have been set aside.
+            TransferDone::Failed { .. } => self.node_mut(id).storage.damage.has_partial_copy = true,
             TransferDone::Finished { at, .. } => self.on_snapshot_installed(id, *at)?,
             _ => {}
         }

@@ -3,7 +3,7 @@
 //!
 //! - Once a revocation is acknowledged, no member accepts the token after its read barrier, however
 //!   far it was behind.
-//! - A member that has rejected a token never accepts it again, whatever happens to its store.
+//! - A member that has rejected a token never accepts it again, unless its store is suspect.
 
 use std::collections::BTreeSet;
 
@@ -105,6 +105,10 @@ impl Simulation {
         let node = self.nodes.get_mut(&id).unwrap();
         let (storage, process) = (&mut node.storage, node.process.as_mut().unwrap());
 
+        // A stale row can bring a token back, like any other key, until a check finds the damage.
+        if storage.damage.is_store_suspect && process.has_readable_store() {
+            storage.withdrawn_tokens.retain(|token| !tokens.contains(token));
+        }
         if let Some(token) = storage.withdrawn_tokens.intersection(&tokens).next() {
             return Err(format!("{id} accepts {token} again"));
         }
