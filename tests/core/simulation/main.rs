@@ -230,9 +230,9 @@ fn autopilot_chooses_connected_voters_behind_nat() {
     }
 }
 
-/// While a changing minority of the disks is full, puts must never stall for 5 seconds. The leader
-/// must also stop sending entries to a node with a full disk, so that the node keeps its reserve of
-/// free space.
+/// While a changing minority of the disks is full, puts must never stall for 8 seconds. For 5 of
+/// them, a member may not have noticed its free space yet. The leader must also stop sending entries
+/// to a node with a full disk, so that the node keeps its reserve of free space.
 #[test]
 #[ignore = "slow"]
 fn writes_continue_while_a_quorum_has_disk_space() {
@@ -244,7 +244,7 @@ fn writes_continue_while_a_quorum_has_disk_space() {
         let stats = simulator::run(seed, config, Bugs::default()).unwrap();
 
         disks_filled += stats.minority_disks_filled;
-        assert!(stats.longest_write_gap < 5 * SECOND, "{stats:?}");
+        assert!(stats.longest_write_gap < 8 * SECOND, "{stats:?}");
         assert_eq!(stats.appends_to_full_disks, 0, "{stats:?}");
     }
     assert!(disks_filled > 0, "no disk was filled");

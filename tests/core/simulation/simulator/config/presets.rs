@@ -292,8 +292,8 @@ impl Config {
     /// The only fault is that a changing minority of the nodes has full disks.
     pub fn with_full_minority(voters: u64) -> Config {
         let ops_per_second = 50;
-        let mut config = Config::fault_free(voters, ops_per_second, 60 * SECOND);
-        config.fault_intervals.full_minority = Some(8 * SECOND);
+        let mut config = Config::fault_free(voters, ops_per_second, 90 * SECOND);
+        config.fault_intervals.full_minority = Some(15 * SECOND);
 
         // A node whose disk stays full for long falls so far behind that it needs a snapshot.
         config.workload.value_bytes_max = 2_000;

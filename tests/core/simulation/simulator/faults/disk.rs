@@ -11,13 +11,14 @@ use test_support::sim_disk::Faults;
 use super::Fault;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
-use crate::simulator::{MILLI, Micros, SECOND};
+use crate::simulator::{Micros, SECOND};
 
 /// How long a leader may take to learn that a follower's disk is full.
 const DISK_FULL_GRACE: Micros = 3 * SECOND;
 
-/// How long a leader may take to learn that a disk has space again. Nodes check once per second.
-const DISK_FREED_GRACE: Micros = 1_500 * MILLI;
+/// How long a leader may take to learn that a disk has space again. After a failed flush, only its
+/// retry shows that, which starts within five seconds.
+const DISK_FREED_GRACE: Micros = 7 * SECOND;
 
 impl Simulation {
     pub(super) fn slow_down_disk(&mut self, target: Option<NodeId>) {
