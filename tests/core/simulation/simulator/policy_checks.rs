@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use solder_base::types::{
     AlarmAction, AlarmKind, Command, Entry, KeyRev, LeaseId, NodeId, Outcome, Payload,
 };
+use solder_mvcc::store::RecheckScope;
 
 use super::node::{NodeProcess, StoreContents, WRITE_OVERDUE};
 use super::simulation::Simulation;
@@ -81,11 +82,22 @@ impl Simulation {
         Ok(())
     }
 
-    /// Called after a start.
+    /// Called after a start, and after each tick.
     pub fn check_conflict_is_remembered(&self, id: NodeId) -> SimResult {
-        let had_conflict = !self.nodes[&id].storage.conflicts.is_empty();
-        if had_conflict && self.process(id).engine.check_no_conflict().is_ok() {
+        let process = self.process(id);
+        let may_be_over =
+            !process.has_old_conflict || !process.raft().membership().removed.is_empty();
+        if !may_be_over && process.engine.check_no_conflict().is_ok() {
             return Err(format!("{id} serves again after a restart, despite its conflict"));
+        }
+        Ok(())
+    }
+
+    /// A member that is alone applies its whole WAL, and may compact without an entry.
+    pub fn check_recheck_scope(&self, id: NodeId, scope: RecheckScope) -> SimResult {
+        let has_others = self.process(id).raft().membership().members().any(|other| other != id);
+        if has_others && (scope.is_alone || scope.may_salvage) {
+            return Err(format!("{id} rechecks its store as if it were alone"));
         }
         Ok(())
     }
@@ -194,6 +206,16 @@ impl Simulation {
             }
         };
         if has_cause { Ok(()) } else { Err(format!("the alarm {kind:?} of {member} has no cause")) }
+    }
+
+    /// Called when a member finds that a write of this size exceeds a quota. A learner's quota, which
+    /// is a third of a voter's, must not count.
+    pub fn check_quota_is_near(&self, id: NodeId, bytes: u64) -> SimResult {
+        let used = self.process(id).engine.status().storage.used_bytes;
+        if self.config.quota_bytes.is_none_or(|quota| used + bytes < quota / 3) {
+            return Err(format!("{id} holds back a write, although the data takes {used} bytes"));
+        }
+        Ok(())
     }
 
     /// The data may exceed a quota by the writes that were in progress, and by half while compacted

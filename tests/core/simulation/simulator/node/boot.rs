@@ -106,6 +106,7 @@ impl Simulation {
             owed_handshakes: BTreeSet::new(),
             sent_histories: BTreeMap::new(),
             has_met_fork: false,
+            has_old_conflict: !self.nodes[&id].storage.conflicts.is_empty(),
         })
     }
 

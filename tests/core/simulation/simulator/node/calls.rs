@@ -119,6 +119,8 @@ impl Simulation {
             return Ok(CallResult::StoreReport(self.process(id).engine.store_report()));
         };
         self.stats.comparisons += 1;
+        self.process_mut(id).has_old_conflict = false;
+        self.process_mut(caller).has_old_conflict = false;
         self.control(id, Control::Statement(statement));
         Ok(CallResult::Statement(Some(self.process(id).engine.own_statement())))
     }

@@ -182,9 +182,11 @@ impl Simulation {
             StoreJob::Transfer(TransferJob::Open { .. }) => self.maybe_aim_fault_at_repair(id),
             StoreJob::Transfer(TransferJob::Begin { .. }) => {
                 self.stats.snapshots_started += 1;
+                self.process_mut(id).has_old_conflict = false;
                 self.maybe_aim_fault_at_repair(id);
             }
             StoreJob::Transfer(TransferJob::BeginFresh { .. }) => self.stats.fresh_copies += 1,
+            StoreJob::Recheck(scope) => self.check_recheck_scope(id, *scope)?,
             StoreJob::Diverged(_) => self.check_outvoted(id)?,
             StoreJob::FreeDamaged => self.stats.damaged_databases_freed += 1,
             _ => {}
@@ -218,6 +220,9 @@ impl Simulation {
         if let Some(to) = self.process(id).engine.next_key_recipient() {
             let has_key = self.can_exchange(id, to);
             self.control(id, Control::SentCaKey { to, has_key });
+        }
+        if self.is_running(id) {
+            self.check_conflict_is_remembered(id)?;
         }
         self.check_hung_leader_resigns(id)
     }

@@ -156,6 +156,8 @@ pub struct NodeProcess {
     sent_histories: BTreeMap<(NodeId, u64), HistoryReport>,
     /// It has had a message from a node that has committed other entries.
     pub has_met_fork: bool,
+    /// The node was in conflict before this start, and has had no new evidence since.
+    pub has_old_conflict: bool,
 }
 
 /// One step of one of a node's threads.

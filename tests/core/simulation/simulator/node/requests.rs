@@ -72,7 +72,10 @@ impl Simulation {
         };
 
         match fits {
-            Ok(false) => self.request(id, |slot| Request::EnforceQuota(bytes, slot), propose),
+            Ok(false) => {
+                self.check_quota_is_near(id, bytes)?;
+                self.request(id, |slot| Request::EnforceQuota(bytes, slot), propose)
+            }
             fits => propose(self, fits.map(drop)),
         }
     }
