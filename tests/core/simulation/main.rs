@@ -163,6 +163,24 @@ fn a_start_on_a_full_disk_is_no_rollback() {
     }
 }
 
+/// Each of these seeds has found a rare bug. A change to the simulator's random choices gives other
+/// runs, so find them again then.
+#[test]
+fn rare_runs_pass() {
+    let run = |seed, config| run_all(&(seed..seed + 1), config);
+
+    // A copy drops the changes of a failed flush, whose retry would have noticed the free space.
+    run(707, Config::with_damage);
+    // A member restarts during its first copy, while the leader raises an alarm for its full disk.
+    run(1908, Config::with_damage);
+    // Damage shows while a step of a copy handles a full disk.
+    run(3493, Config::with_damage);
+    // The database reverts during a copy.
+    run(196, Config::with_bad_cards);
+    // A member's supporters copy the other side's store during a dispute.
+    run(134, Config::with_wrong_results);
+}
+
 /// Each check for forks must itself find a deliberate bug.
 #[test]
 #[ignore = "slow"]

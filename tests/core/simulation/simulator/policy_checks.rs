@@ -212,7 +212,7 @@ impl Simulation {
     /// is a third of a voter's, must not count.
     pub fn check_quota_is_near(&self, id: NodeId, bytes: u64) -> SimResult {
         let used = self.process(id).engine.status().storage.used_bytes;
-        if self.config.quota_bytes.is_none_or(|quota| used + bytes < quota / 3) {
+        if self.config.quota_bytes.is_none_or(|quota| used + bytes < quota / 2) {
             return Err(format!("{id} holds back a write, although the data takes {used} bytes"));
         }
         Ok(())
