@@ -113,7 +113,7 @@ impl Simulation {
             return Err(format!("{id} accepts {token} again"));
         }
         // A board that cannot write cannot remember a revocation.
-        if is_exact && !storage.is_read_only() {
+        if is_exact && !storage.damage.has_had_write_error {
             storage.withdrawn_tokens.extend(process.tokens.difference(&tokens).cloned());
         }
         process.tokens = tokens;
