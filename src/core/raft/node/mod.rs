@@ -14,7 +14,7 @@ mod transfer;
 
 use std::mem;
 
-use solder_base::types::{HardState, Index, NodeId, Term};
+use solder_base::types::{HAS_TEST_HOOKS, HardState, Index, NodeId, Term};
 
 use self::invariants::Watermarks;
 use self::requests::LeaderRequest;
@@ -257,6 +257,13 @@ impl Node {
 
 // The output, and the caller's reports on it.
 impl Node {
+    /// Panics if the node's state is inconsistent. Does nothing in a release build.
+    pub fn check_invariants(&mut self) {
+        if HAS_TEST_HOOKS {
+            invariants::check(self);
+        }
+    }
+
     /// Tells whether `ready` would return something to do.
     pub fn has_ready(&self) -> bool {
         let must_write = self.has_unwritten() && self.state.writes.has_capacity();
