@@ -149,7 +149,10 @@ impl StoreWorker {
             Some(done @ TransferDone::Finished { .. }) if self.is_repairing() => {
                 self.finish_repair(done)?
             }
-            Some(done @ TransferDone::Finished { .. }) => self.report_replaced(Some(done))?,
+            Some(done @ TransferDone::Finished { .. }) => {
+                self.report_replaced(Some(done))?;
+                self.report_flushed(None);
+            }
             Some(done) => self.inbox.send(StorageReport::Transfer(done)),
             None => {}
         }
