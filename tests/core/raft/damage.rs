@@ -306,9 +306,12 @@ fn a_probe_includes_a_large_first_entry() {
     deliver(&mut node, 2, 5, Message::TimeoutNow);
     node.persisted(WriteTicket(1));
     deliver(&mut node, 2, 6, Message::VoteResponse { pre: false, granted: true });
+    node.persisted(WriteTicket(2));
     deliver(&mut node, 2, 6, Message::AppendAccepted { matched: Index(11) });
+    node.raise_memory_limits(20_000);
     node.propose(ProposalId { origin: OWN_ID, number: 1 }, vec![0; 20_000].into());
     node.ready();
+    node.persisted(WriteTicket(3));
 
     let hint = EntryId::new(6, 11);
     let rejection = Message::AppendRejected { prev: Index(12), hint, catching_up: false };

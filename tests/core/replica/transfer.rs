@@ -30,11 +30,12 @@ fn a_resumed_copy_does_not_mix_two_histories() {
     assert_eq!(receive(8), (true, KeyRev::default()));
 }
 
-/// A history whose first term begins with this proposal.
+/// A history with one term, whose first proposal has this number.
 fn lineage(proposal: u64) -> Lineage {
     let id = ProposalId { origin: NodeId(1), number: proposal };
     let payload = Payload::Command { id, data: Bytes::new() };
     let mut lineage = Lineage::default().up_to(EntryId::default());
-    lineage.record(&Entry { id: EntryId::new(1, 1), payload });
+    lineage.record(&Entry { id: EntryId::new(1, 1), payload: Payload::Empty });
+    lineage.record(&Entry { id: EntryId::new(1, 2), payload });
     lineage
 }

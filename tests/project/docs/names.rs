@@ -109,6 +109,8 @@ fn code_without_comments() -> String {
 
     let mut code = String::new();
     for path in paths {
+        // A crate is named after its folder.
+        code += &format!("{}\n", path.display());
         for line in read(path).lines().map(str::trim_start) {
             if !line.starts_with("//") && !line.starts_with("# ") {
                 code.push_str(line);

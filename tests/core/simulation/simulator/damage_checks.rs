@@ -219,16 +219,25 @@ impl Simulation {
         let can_take_over = |&id: &NodeId| {
             self.is_intact(id) && self.process(id).raft().commit() >= self.checkers.highest_commit
         };
-        // Only autopilot promotes a learner. A new voter may lose its store before it has saved a
-        // copy of the cluster's settings.
-        let knows_settings = |id| {
-            let storage = &self.nodes[id].storage;
-            storage.has_saved_access() || !storage.damage.is_store_lost
-        };
-        let has_autopilot = self.config.autopilot.is_some() && voters.iter().all(knows_settings);
-        let successors =
-            if voters.len() == 1 && has_autopilot { &membership.learners } else { voters };
-        voters.iter().any(has_lost_wal) || !successors.iter().any(can_take_over)
+        if voters.iter().any(has_lost_wal) {
+            return true;
+        }
+        match voters.first().filter(|_| voters.len() == 1) {
+            Some(&voter) => !membership
+                .learners
+                .iter()
+                .any(|id| can_take_over(id) && self.may_promote(voter, *id)),
+            None => !voters.iter().any(can_take_over),
+        }
+    }
+
+    /// Only autopilot promotes a learner. The voter may have lost its store before it had saved a
+    /// copy of the cluster's settings, or of the learner's row.
+    fn may_promote(&self, voter: NodeId, learner: NodeId) -> bool {
+        let table = self.process(voter).engine.status().member_table.clone();
+        let knows_both = table.cluster.voters_max > 0 && table.latest_row(learner).is_some();
+        self.config.autopilot.is_some()
+            && (knows_both || !self.nodes[&voter].storage.damage.is_store_lost)
     }
 
     /// Returns whether a node runs with a complete store and WAL, as far as it knows.

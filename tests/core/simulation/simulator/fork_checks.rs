@@ -167,7 +167,9 @@ impl Simulation {
 
         // With a single voter, a learner knows that all its entries are committed.
         let damage = &self.nodes[&id].storage.damage;
-        let must_know = !self.checkers.forks.had_several_voters && !damage.was_wal_damaged;
+        let must_know = !self.checkers.forks.had_several_voters
+            && !damage.was_wal_damaged
+            && !damage.is_store_lost;
         // A store that was damaged at the start no longer tells which history it had.
         let is_store_lost = damage.is_store_lost || self.process(id).store().lineage().is_unknown();
         let is_in_lost_store = is_store_lost && index <= before.applied;

@@ -209,10 +209,11 @@ impl Simulation {
     }
 
     /// Called when a member finds that a write of this size exceeds a quota. A learner's quota, which
-    /// is a third of a voter's, must not count.
+    /// is a third of a voter's, counts only for a learner that knows no voter's quota.
     pub fn check_quota_is_near(&self, id: NodeId, bytes: u64) -> SimResult {
         let used = self.process(id).engine.status().storage.used_bytes;
-        if self.config.quota_bytes.is_none_or(|quota| used + bytes < quota / 2) {
+        let is_far = self.config.quota_bytes.is_none_or(|quota| used + bytes < quota / 2);
+        if is_far && id.0 <= self.config.voters {
             return Err(format!("{id} holds back a write, although the data takes {used} bytes"));
         }
         Ok(())

@@ -252,6 +252,7 @@ impl Simulation {
         let node = &self.nodes[&id];
         let Some(process) = &node.process else { return false };
         !node.storage.damage.is_store_suspect
+            && process.has_readable_store()
             && process.store().flushed() > self.faults.membership_entry
             && *process.raft().membership() == self.faults.committed_membership
     }

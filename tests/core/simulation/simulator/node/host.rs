@@ -94,10 +94,6 @@ impl StoredFile {
         Arc::new(StoredFile { content, is_read_only: AtomicBool::new(false) })
     }
 
-    pub fn exists(&self) -> bool {
-        self.content.lock().unwrap().is_some()
-    }
-
     fn replace(&self, content: Option<String>) -> io::Result<()> {
         if self.is_read_only.load(Relaxed) {
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());

@@ -236,10 +236,6 @@ impl Storage {
         })
     }
 
-    pub fn has_saved_access(&self) -> bool {
-        self.access_file.exists()
-    }
-
     pub fn is_read_only(&self) -> bool {
         self.access_file.is_read_only.load(Relaxed)
     }

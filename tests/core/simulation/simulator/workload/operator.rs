@@ -9,6 +9,7 @@ use solder_engine::storage::store_worker::StoreJob;
 use solder_engine::{Engine, Request};
 use test_support::checkers::history::Op;
 
+use crate::simulator::node::SimNode;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::{Phase, Simulation};
@@ -63,8 +64,9 @@ impl Simulation {
     fn free_space(&mut self, node: NodeId) -> SimResult {
         let engine = &self.process(node).engine;
         let alarm = engine.find_quota_alarm();
-        let is_needed =
-            self.phase == Phase::Recovery && !self.nodes.values().all(|it| it.probe.is_acked);
+        let needs_space =
+            |it: &SimNode| !it.probe.is_acked || engine.full_map_condition(it.id).is_some();
+        let is_needed = self.phase == Phase::Recovery && self.nodes.values().any(needs_space);
         let alarms = engine.alarms();
         if alarm.is_none() && !is_needed && (alarms.is_empty() || self.rng.bool()) {
             return Ok(());
