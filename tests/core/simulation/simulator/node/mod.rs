@@ -93,7 +93,7 @@ pub struct SimNode {
     /// If set, the node never starts again.
     pub is_disk_lost: bool,
     /// The node's storage has been replaced with a backup at least once.
-    was_rolled_back: bool,
+    pub was_rolled_back: bool,
 
     /// The write that this node must acknowledge after the faults have ended.
     pub probe: Probe,

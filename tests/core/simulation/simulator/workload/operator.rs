@@ -30,9 +30,11 @@ impl Simulation {
         }
         self.read_status(node);
 
-        // Only an operator ends the alarm of a member that never returns.
+        // Only an operator ends the alarm of a member that never returns, or that a rollback has
+        // made look new.
+        let has_forgotten = |it: &SimNode| it.is_disk_lost || it.was_rolled_back;
         for (member, _) in self.process(node).engine.alarms() {
-            if self.nodes.get(&member).is_some_and(|it| it.is_disk_lost) {
+            if self.nodes.get(&member).is_some_and(has_forgotten) {
                 self.disarm(node, member)?;
             }
         }
