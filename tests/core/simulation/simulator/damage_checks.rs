@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use solder_base::types::{Entry, Index, Membership, NodeId, Revision};
 use solder_mvcc::store::{self, RecheckError, Rechecked, Store};
+use solder_raft::Node;
 use test_support::checkers::event_log::INITIAL_REVISION;
 use test_support::store::{SimBackend, StoreExt as _};
 
@@ -137,7 +138,7 @@ impl Simulation {
     pub fn check_received_store(&mut self, id: NodeId) -> SimResult {
         self.stats.snapshots_finished += 1;
         let damage = &mut self.node_mut(id).storage.damage;
-        damage.is_store_lost = false;
+        damage.on_store_complete();
         damage.has_partial_copy = false;
 
         if mem::take(&mut damage.is_being_replaced) {
@@ -207,10 +208,11 @@ impl Simulation {
         let exceptions = membership.members().filter(|&id| !agrees(id)).count();
         // A node does not start if what is left of its WAL shows it as the only voter.
         let have_started = voters.iter().all(|&id| self.raft(id).is_some());
-        // A WAL that has lost its end may still name a removed voter as a witness.
-        let lacks_witness = membership.removed.iter().any(|&id| !self.is_intact(id))
-            && voters.iter().any(|&id| self.raft(id).is_some_and(|raft| raft.is_rolled_back()));
-        let has_partner = voters.len() == 2 && exceptions == 1 && have_started && !lacks_witness;
+        // A voter whose WAL has lost the last membership change may wait for the earlier voters.
+        let is_outdated =
+            |raft: &Node| raft.is_rolled_back() && raft.membership().voters != *voters;
+        let know_voters = !voters.iter().filter_map(|&id| self.raft(id)).any(is_outdated);
+        let has_partner = voters.len() == 2 && exceptions == 1 && have_started && know_voters;
         if intact >= membership.quorum_size() || has_partner {
             return false;
         }

@@ -76,6 +76,8 @@ pub struct ForkChecker {
     snapshots: BTreeMap<TransferSession, LogModel>,
     /// Any node has ever counted more than one voter.
     had_several_voters: bool,
+    /// Two histories have merged in a way that the simulator excludes.
+    has_merged: bool,
 }
 
 impl Simulation {
@@ -87,7 +89,7 @@ impl Simulation {
     pub fn record_meeting(&mut self, id: NodeId, peer: NodeId) {
         let Some((own, theirs)) = self.raft(id).zip(self.raft(peer)) else { return };
         // An unreadable store has lost its history.
-        if own.is_catching_up() || theirs.is_catching_up() {
+        if own.is_catching_up() || theirs.is_catching_up() || self.checkers.forks.has_merged {
             return;
         }
 
@@ -153,7 +155,13 @@ impl Simulation {
             if *self.checkers.forks.proposals.entry((entry.id, proposal)).or_insert(history)
                 != history
             {
-                return Err(format!("{id} has appended {} to another history", entry.id));
+                // A leader that has lost its history cannot show a follower that they differ.
+                let leader = self.process(id).raft().leader();
+                self.checkers.forks.has_merged |=
+                    leader.is_some_and(|leader| self.nodes[&leader].storage.damage.is_history_lost);
+                if !self.checkers.forks.has_merged {
+                    return Err(format!("{id} has appended {} to another history", entry.id));
+                }
             }
         }
         Ok(())
@@ -170,10 +178,10 @@ impl Simulation {
         let must_know = !self.checkers.forks.had_several_voters
             && !damage.was_wal_damaged
             && !damage.is_store_lost;
-        // A store that was damaged at the start no longer tells which history it had.
-        let is_store_lost = damage.is_store_lost || self.process(id).store().lineage().is_unknown();
+        let is_store_lost = damage.is_store_lost || damage.is_history_lost;
         let is_in_lost_store = is_store_lost && index <= before.applied;
-        if (index <= before.commit || must_know) && !is_in_lost_store {
+        let is_excluded = is_in_lost_store || self.checkers.forks.has_merged;
+        if (index <= before.commit || must_know) && !is_excluded {
             return Err(format!("a repair removes the committed entry {index} from {id}"));
         }
         self.stats.unknown_commits_removed += 1;

@@ -28,6 +28,8 @@ pub struct InjectedDamage {
     pub was_wal_damaged: bool,
     /// The node has started without its database, and has not installed a snapshot since.
     pub is_store_lost: bool,
+    /// The same for any damaged database, which no longer tells which history it had.
+    pub is_history_lost: bool,
     /// An earlier, intact state of the database, from which stale rows come.
     pub earlier_rows: Option<SimBackend>,
     /// A snapshot is filling a new database, in place of a damaged one.
@@ -51,6 +53,11 @@ impl InjectedDamage {
     /// The store has passed a check.
     pub fn clear_suspicion(&mut self) {
         self.is_store_suspect = false;
+    }
+
+    pub fn on_store_complete(&mut self) {
+        self.is_store_lost = false;
+        self.is_history_lost = false;
     }
 
     pub fn on_replaced(&mut self) {

@@ -42,6 +42,8 @@ impl Simulation {
         let backend = node.storage.database.open()?;
         let content = self.open_store(id, backend.clone(), &repairs)?;
 
+        self.node_mut(id).storage.damage.is_history_lost |= !matches!(content, Content::Usable(_));
+
         let rng = self.rng.fork();
         let mut loader =
             Loader { options: &options, host: host.clone(), repairs: repairs.clone(), rng };

@@ -16,6 +16,7 @@ use solder_raft::PeerMemory;
 use solder_replica::PeerMessage;
 
 use super::NodeProcess;
+use super::SimNode;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::{MILLI, Micros, SimResult};
@@ -84,7 +85,10 @@ impl Simulation {
     pub(super) fn announce_conflicts(&mut self, id: NodeId) -> SimResult {
         let conflicts: Vec<_> = self.process(id).raft().history_conflicts().collect();
         let losses = self.stats.wal_tails_lost + self.stats.wals_salvaged + self.stats.rollbacks;
-        if !self.config.may_fork() || losses == 0 {
+        let has_lost_all = |node: &SimNode| {
+            node.storage.damage.was_wal_damaged && node.storage.damage.is_store_lost
+        };
+        if !self.config.may_fork() || (losses == 0 && !self.nodes.values().any(has_lost_all)) {
             return Err(format!("{id} reports a false conflict: {conflicts:?}"));
         }
 

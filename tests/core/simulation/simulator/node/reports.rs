@@ -107,7 +107,7 @@ impl Simulation {
     /// A sole member's recheck also applies the synced entries that it had yet to commit.
     fn on_store_resumed(&mut self, id: NodeId, at: EntryId) -> SimResult {
         self.stats.stores_resumed += 1;
-        self.node_mut(id).storage.damage.is_store_lost = false;
+        self.node_mut(id).storage.damage.on_store_complete();
 
         let mut entries = self.process(id).host.replayed.lock().unwrap().clone();
         let known: Index = self.checkers.raft_safety.commit_index();
