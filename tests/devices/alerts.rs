@@ -14,7 +14,7 @@ use serde_json::json;
 use test_support::program::write_script;
 use test_support::{Cluster, assert_contains, require, wait};
 
-use super::fixture::{read_key, read_lines, restart, restart_with_config, wait_for_state};
+use super::fixture::{read_key, read_lines, restart_with_config, wait_for_state};
 
 /// Holds the name of the board that is the sender.
 const SENDER_KEY: &str = "solder/alerts/sender";
@@ -35,16 +35,15 @@ echo "$SOLDER_ALERT_SEVERITY $SOLDER_ALERT_MESSAGE" >>../messages
 /// Starts three boards that each have `NOTIFY_SCRIPT` as their `on-alert` program.
 fn start_cluster() -> Cluster {
     require::solder();
-    let mut cluster = Cluster::with_voters(3);
+    let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     for member in cluster.all() {
         let program = cluster.dir(member).join("notify");
         write_script(&program, NOTIFY_SCRIPT);
         cluster.set_env(member, "SOLDER_ON_ALERT", program.to_str().unwrap());
         // These tests mostly wait for the delays of alerts.
         cluster.set_env(member, "SOLDER_TEST_SPEEDUP", "6");
-        restart(&mut cluster, member);
     }
-    cluster
+    cluster.bootstrap()
 }
 
 /// Waits until there is a sender, and returns its index.
