@@ -5,7 +5,7 @@
 //! cargo test --test simulation                                     # the quick tests
 //! SEED=17 cargo test --test simulation random_faults               # one seed
 //! TRACE=1 SEED=17 cargo test --test simulation random_faults -- --nocapture      # prints every event
-//! SEEDS=0..500000 cargo test --profile soak --test simulation random_faults      # about an hour
+//! SEEDS=0..100000 cargo test --profile soak --test simulation random_faults      # about an hour
 //! BUG=AppliedTwice cargo test --test simulation finds_every -- --ignored        # one deliberate bug
 //! ```
 //!

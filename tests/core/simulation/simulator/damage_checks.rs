@@ -9,12 +9,12 @@
 //! *diverged* if its results differ from the reference (see `policy_checks`).
 //! `docs/internals/testing.md` lists what the simulator excludes for such a store.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
 use solder_base::types::{Entry, Index, Membership, NodeId, Revision};
 use solder_mvcc::store::{self, RecheckError, Rechecked, Store};
-use solder_raft::Node;
 use test_support::checkers::event_log::INITIAL_REVISION;
 use test_support::store::{SimBackend, StoreExt as _};
 
@@ -208,10 +208,7 @@ impl Simulation {
         let exceptions = membership.members().filter(|&id| !agrees(id)).count();
         // A node does not start if what is left of its WAL shows it as the only voter.
         let have_started = voters.iter().all(|&id| self.raft(id).is_some());
-        // A voter whose WAL has lost the last membership change may wait for the earlier voters.
-        let is_outdated =
-            |raft: &Node| raft.is_rolled_back() && raft.membership().voters != *voters;
-        let know_voters = !voters.iter().filter_map(|&id| self.raft(id)).any(is_outdated);
+        let know_voters = !voters.iter().any(|&id| self.has_lost_membership_change(id, voters));
         let has_partner = voters.len() == 2 && exceptions == 1 && have_started && know_voters;
         if intact >= membership.quorum_size() || has_partner {
             return false;
@@ -231,6 +228,13 @@ impl Simulation {
                 .any(|id| can_take_over(id) && self.may_promote(voter, *id)),
             None => !voters.iter().any(can_take_over),
         }
+    }
+
+    /// Such a voter may wait for the voters before or after that change, committed or not.
+    fn has_lost_membership_change(&self, id: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        let Some(raft) = self.raft(id).filter(|raft| raft.is_rolled_back()) else { return false };
+        let in_wal = &self.nodes[&id].storage.damage.voters_in_damaged_wal;
+        raft.membership().voters != *voters || in_wal.as_ref().is_some_and(|seen| seen != voters)
     }
 
     /// Only autopilot promotes a learner. The voter may have lost its store before it had saved a

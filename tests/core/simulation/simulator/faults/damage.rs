@@ -3,6 +3,7 @@
 //! The node finds the damage by using the data, or in a scan (see `node/calls.rs`). Only a comparison
 //! with other members finds an entry that was applied wrongly.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use solder_base::types::{Command, Entry, NodeId, Payload};
@@ -26,6 +27,8 @@ pub struct InjectedDamage {
     pub is_wal_suspect: bool,
     /// The WAL was damaged at some time in this run.
     pub was_wal_damaged: bool,
+    /// The newest voters that the damaged WAL showed at the last start, even in lost entries.
+    pub voters_in_damaged_wal: Option<BTreeSet<NodeId>>,
     /// The node has started without its database, and has not installed a snapshot since.
     pub is_store_lost: bool,
     /// The same for any damaged database, which no longer tells which history it had.

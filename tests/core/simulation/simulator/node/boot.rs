@@ -60,6 +60,8 @@ impl Simulation {
             // Every start takes this term from the store, until the damaged WAL is replaced.
             hard_state.term = hard_state.term.max(store.applied().term);
         }
+        self.node_mut(id).storage.damage.voters_in_damaged_wal =
+            recovered.restored.loss.as_ref().map(|loss| loss.members.voters.clone());
         recovered.restored.has_lost_power = self.config.power_cut_ticks > 0 && start.number != 1;
         // An empty list turns off the detection of restored backups, which needs handshakes.
         recovered.restored.starts =

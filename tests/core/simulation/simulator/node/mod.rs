@@ -229,7 +229,11 @@ impl Storage {
             access_file: self.access_file.copy(),
             conflicts: self.conflicts.clone(),
             starts: self.starts.clone(),
-            damage: InjectedDamage { earlier_rows: None, ..self.damage },
+            damage: InjectedDamage {
+                earlier_rows: None,
+                voters_in_damaged_wal: None,
+                ..self.damage
+            },
             log_model: self.log_model.clone(),
             commit_markers: self.commit_markers,
             withdrawn_tokens: self.withdrawn_tokens.clone(),
