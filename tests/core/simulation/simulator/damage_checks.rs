@@ -192,6 +192,7 @@ impl Simulation {
         self.is_running(id)
             && self.process(id).store().is_damaged()
             && !self.process(id).is_receiving_snapshot()
+            && self.process(id).store().receive_mark().is_none()
             && !self.checkers.policies.outvoted.contains(&id)
             && is_usable
             && !has_lost_data
