@@ -18,7 +18,7 @@ mod policies;
 mod requests;
 mod storage;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

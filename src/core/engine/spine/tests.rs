@@ -131,6 +131,13 @@ fn one_of_three() -> (Engine, [NodeId; 2]) {
     (start(&[ME, OTHERS[0], OTHERS[1]], MemberTable::default()), OTHERS)
 }
 
+/// The view of a new leader of three, for the tests of a single policy.
+pub(crate) fn view_of_leader() -> View {
+    let (mut state, _) = one_of_three();
+    elect(&mut state);
+    state.view
+}
+
 fn receive(state: &mut Engine, from: NodeId, term: Term, message: Message) {
     let to = state.view.id();
     state.step(Event::Received(PeerMessage::Raft(Envelope { from, to, term, message })));

@@ -334,3 +334,36 @@ impl Autopilot {
 fn contact_timeout(view: &View) -> Duration {
     view.timing.election * 2
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spine::tests::view_of_leader;
+
+    #[test]
+    fn a_founder_waits_for_stable_members_in_its_next_term() {
+        let view = view_of_leader();
+        let mut autopilot = Autopilot { is_founding: true, ..Autopilot::default() };
+        assert_eq!(autopilot.settings(&view).stabilization, Duration::ZERO);
+
+        assert!(autopilot.observe_term(&view));
+        assert!(autopilot.settings(&view).stabilization > Duration::ZERO);
+    }
+
+    #[test]
+    fn clashing_hardware_ids_are_cleared_once() {
+        let mut view = view_of_leader();
+        let twins = [NodeId(2), NodeId(3)];
+        let autopilot = Autopilot { hardware_clashes: twins.to_vec(), ..Autopilot::default() };
+        let mut next_update_with = |hardware_id: &str| {
+            let row = MemberRow { board: hardware_id.into(), ..MemberRow::default() };
+            let table = view.member_table_mut();
+            table.update(&twins.map(|id| (id, row.encode())));
+            table.cluster.level = LEVEL;
+            autopilot.next_update(&view)
+        };
+
+        assert!(matches!(next_update_with("serial"), Some(Command::Amend { .. })));
+        assert_eq!(next_update_with(""), None);
+    }
+}
