@@ -192,7 +192,7 @@ impl Simulation {
         self.is_running(id)
             && self.process(id).store().is_damaged()
             && !self.process(id).is_receiving_snapshot()
-            && self.process(id).store().receive_mark().is_none()
+            && self.process(id).store().applied().index > Index(0)
             && !self.checkers.policies.outvoted.contains(&id)
             && is_usable
             && !has_lost_data

@@ -102,11 +102,14 @@ impl Simulation {
         let tokens: BTreeSet<String> = rows.into_iter().map(|row| row.name).collect();
         trace::log(self.now, || format!("    {id} accepts {tokens:?}"));
         let is_exact = self.has_exact_tokens(id);
+        let raft = self.process(id).raft();
+        // The store may have found its damage since it sent these rows.
+        let trusts_store = !raft.is_store_damaged() && !self.process(id).is_receiving_snapshot();
         let node = self.nodes.get_mut(&id).unwrap();
         let (storage, process) = (&mut node.storage, node.process.as_mut().unwrap());
 
         // A stale row can bring a token back, like any other key, until a check finds the damage.
-        if storage.damage.is_store_suspect && process.has_readable_store() {
+        if storage.damage.is_store_suspect && trusts_store {
             storage.withdrawn_tokens.retain(|token| !tokens.contains(token));
         }
         if let Some(token) = storage.withdrawn_tokens.intersection(&tokens).next() {
