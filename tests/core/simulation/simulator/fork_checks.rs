@@ -212,7 +212,8 @@ impl Simulation {
         for process in self.processes() {
             let (id, store) = (process.raft().id(), process.store());
             // A store that was damaged may have applied an entry wrongly, and passed that on.
-            let may_be_wrong = self.nodes[&id].storage.damage.injections > 0;
+            let may_be_wrong = self.nodes[&id].storage.damage.injections > 0
+                || self.checkers.policies.doubtful.contains(&id);
             if may_be_wrong || !process.has_readable_store() || process.raft().is_catching_up() {
                 continue;
             }

@@ -50,7 +50,13 @@ impl Simulation {
     }
 
     pub fn on_chunk_read(&mut self, sender: NodeId, receiver: NodeId) {
-        if self.is_diverged(sender) || self.checkers.policies.doubtful.contains(&sender) {
+        // With forks, no reference store shows whether the damage has changed a result.
+        let may_be_wrong =
+            self.config.may_fork() && self.nodes[&sender].storage.damage.injections > 0;
+        if may_be_wrong
+            || self.is_diverged(sender)
+            || self.checkers.policies.doubtful.contains(&sender)
+        {
             self.checkers.policies.doubtful.insert(receiver);
         }
     }
