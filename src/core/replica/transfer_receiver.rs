@@ -159,9 +159,11 @@ impl TransferReceiver {
             effects.push(self.send_effect(from, session, TransferMessage::Verifying));
         } else if self.finished == Some(session) {
             effects.push(self.send_effect(from, session, TransferMessage::Done));
-        } else if self.stage == ReceiveState::Idle && node.leader() == Some(from) {
-            // This member has restarted. Declining leads to a new offer, which resumes from the
-            // cursor if possible.
+        } else if matches!(self.stage, ReceiveState::Idle | ReceiveState::Waiting { .. })
+            && node.leader() == Some(from)
+        {
+            // This member has restarted, or has since accepted a delayed offer. Declining leads to
+            // a new offer, which resumes from the cursor if possible.
             effects.push(self.decline(from, session, node));
         }
     }
