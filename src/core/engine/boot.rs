@@ -262,8 +262,8 @@ impl Loader<'_> {
         }
     }
 
-    /// If the only voter has lost the end of its WAL, the saved rules may come from entries that no
-    /// member has.
+    /// If the only voter continues without the end of its WAL, the saved rules may come from
+    /// entries that no member has. After a known loss, it waits for a leader instead.
     fn has_given_up_entries<D: Disk>(
         &self,
         opened: &OpenedStorage<D>,
@@ -275,7 +275,7 @@ impl Loader<'_> {
             saved.applied.index > last
                 && saved.membership.voters.iter().eq([&self.options.ids.member])
         };
-        !log.catching_up && access.rules().is_some_and(is_given_up)
+        !log.catching_up && log.loss.is_none() && access.rules().is_some_and(is_given_up)
     }
 
     /// Returns the rows of the member table, and the tokens. In doubt, they allow nothing.
