@@ -263,7 +263,10 @@ impl Simulation {
             if !is_usable || self.nodes[&id].storage.damage.is_store_suspect {
                 return Err(format!("{id} has not been repaired"));
             }
-            if self.process(id).repairs.get().wal.is_some() {
+            // A new leader may have replaced the retired entries with fewer.
+            let retired_at = self.nodes[&id].storage.damage.wal_retired_at;
+            let needs_more_entries = retired_at > self.checkers.highest_commit;
+            if self.process(id).repairs.get().wal.is_some() && !needs_more_entries {
                 return Err(format!("the WAL of {id} has not been repaired"));
             }
         }

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{
-    AlarmAction, AlarmKind, Command, Entry, KeyRev, LeaseId, NodeId, Outcome, Payload,
+    AlarmAction, AlarmKind, Command, Entry, Index, KeyRev, LeaseId, NodeId, Outcome, Payload,
 };
 use solder_mvcc::store::RecheckScope;
 
@@ -34,6 +34,9 @@ pub struct PolicyChecker {
     pub outvoted: BTreeSet<NodeId>,
     /// When each lease may expire at the earliest.
     lease_deadlines: BTreeMap<LeaseId, Micros>,
+    /// The end of the longest log at each lease's last expiry. The leader may have proposed that
+    /// expiry again up to there.
+    repeated_expiries: BTreeMap<LeaseId, Index>,
 }
 
 /// Conflicts.
@@ -172,7 +175,6 @@ impl Simulation {
     /// Called when the reference store has applied an entry.
     pub fn check_committed_entry(&mut self, entry: &Entry, outcome: &Outcome) -> SimResult {
         let Payload::Command { data, .. } = &entry.payload else { return Ok(()) };
-        let deadlines = &mut self.checkers.policies.lease_deadlines;
 
         match outcome {
             Outcome::LeaseGranted { .. } | Outcome::LeaseRevoked { .. } | Outcome::Alarm { .. } => {
@@ -181,16 +183,13 @@ impl Simulation {
         }
         match Command::decode(data).unwrap() {
             Command::LeaseGrant { id, ttl_s } => {
-                let deadline = deadlines.entry(id).or_insert(Micros::MAX);
+                let deadline =
+                    self.checkers.policies.lease_deadlines.entry(id).or_insert(Micros::MAX);
                 *deadline = (*deadline).min(self.now + ttl_s as u64 * SECOND);
             }
-            // Only an expiry is tied to a term. A client's revocation keeps the deadline, because a
-            // lagging leader may still expire the old lease. As in etcd, that ends a new one with its ID.
+            // Only an expiry is tied to a term.
             Command::LeaseRevoke { id, only_in: Some(_) } => {
-                self.stats.leases_expired += 1;
-                if deadlines.remove(&id).is_some_and(|deadline| self.now < deadline) {
-                    return Err(format!("the lease {id} has expired early"));
-                }
+                self.check_expiry(id, entry.index())?
             }
             Command::Alarm(alarm) if alarm.action == AlarmAction::Activate => {
                 self.stats.alarms_raised += 1;
@@ -198,6 +197,21 @@ impl Simulation {
             }
             Command::Alarm(_) => self.stats.alarms_cleared += 1,
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// As in etcd, a late expiry ends a new lease with the same ID. So a client's revocation keeps
+    /// the old deadline, and a repeated expiry passes.
+    fn check_expiry(&mut self, id: LeaseId, index: Index) -> SimResult {
+        self.stats.leases_expired += 1;
+        let log_end = self.processes().map(|process| process.raft().last().index).max();
+        let checker = &mut self.checkers.policies;
+        let earlier = checker.repeated_expiries.insert(id, log_end.unwrap_or(index));
+
+        let is_early = checker.lease_deadlines.remove(&id).is_some_and(|end| self.now < end);
+        if is_early && earlier.is_none_or(|end| index > end) {
+            return Err(format!("the lease {id} has expired early"));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use solder_base::types::{Command, Entry, NodeId, Payload};
+use solder_base::types::{Command, Entry, Index, NodeId, Payload};
 use solder_mvcc::store::Table;
 use test_support::sim_disk::{DamageKind, SimDisk};
 use test_support::store::SimBackend;
@@ -27,6 +27,8 @@ pub struct InjectedDamage {
     pub is_wal_suspect: bool,
     /// The WAL was damaged at some time in this run.
     pub was_wal_damaged: bool,
+    /// The repair of the running WAL ends once the store has flushed this entry.
+    pub wal_retired_at: Index,
     /// The newest voters that the damaged WAL showed at the last start, even in lost entries.
     pub voters_in_damaged_wal: Option<BTreeSet<NodeId>>,
     /// The node has started without its database, and has not installed a snapshot since.

@@ -38,7 +38,10 @@ impl Simulation {
             StorageReport::StoreDamaged => return self.check_damage_has_cause(id),
             StorageReport::StoreResumed { at, .. } => return self.on_store_resumed(id, *at),
             StorageReport::WalChecked => damage.is_wal_suspect = false,
-            StorageReport::WalRetired(_) if damage.was_wal_damaged => self.stats.wals_retired += 1,
+            StorageReport::WalRetired(index) if damage.was_wal_damaged => {
+                damage.wal_retired_at = *index;
+                self.stats.wals_retired += 1;
+            }
             StorageReport::WalRetired(_) => return Err(format!("{id} reports a damaged WAL")),
             _ => {}
         }
