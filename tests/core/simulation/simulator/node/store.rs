@@ -68,6 +68,8 @@ impl Simulation {
             self.check_store_thread_rests(id, deadline)?;
             self.wake_store_thread(id, self.nodes[&id].true_time(deadline).max(self.now));
         }
+        // The reports may still be about the damaged database.
+        self.collect_reports(id)?;
         if was_damaged
             && self.process(id).is_receiving_snapshot()
             && !self.process(id).store().is_damaged()
@@ -75,7 +77,7 @@ impl Simulation {
             // A new database has replaced the damaged one.
             self.node_mut(id).storage.damage.on_replaced();
         }
-        self.collect_reports(id)
+        Ok(())
     }
 
     /// A real thread would use a whole core until its next job arrives.
