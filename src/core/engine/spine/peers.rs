@@ -109,6 +109,9 @@ impl Engine {
 
         let view = &self.view;
         let mut table = view.member_table.peer_table(&view.membership, view.id(), view.leader());
+        // A member also lacks a row if its addition is not applied yet. It would exit for good,
+        // although its removal can still be undone.
+        table.removed.retain(|id| view.node().committed_membership().removed.contains(id));
         for member in &mut table.members {
             // Voters admit new boards, so they need the key of the cluster's certificate authority.
             // The `peer` crate gives that key only to members with `is_voter`. A learner must get

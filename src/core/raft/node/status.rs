@@ -96,6 +96,11 @@ impl Node {
         self.state.members.latest()
     }
 
+    /// The membership as of the last entry that is known to be committed.
+    pub fn committed_membership(&self) -> &Membership {
+        self.state.members.committed()
+    }
+
     pub fn is_catching_up(&self) -> bool {
         self.state.catching_up
     }

@@ -40,6 +40,10 @@ impl MembershipTracker {
         self.changes.back().map_or(&self.committed, |change| &change.membership)
     }
 
+    pub(crate) fn committed(&self) -> &Membership {
+        &self.committed
+    }
+
     pub(crate) fn is_voter(&self, id: NodeId) -> bool {
         self.latest().voters.contains(&id)
     }
