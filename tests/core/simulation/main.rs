@@ -170,15 +170,21 @@ fn rare_runs_pass() {
     let run = |seed, config| run_all(&(seed..seed + 1), config);
 
     // A copy drops the changes of a failed flush, whose retry would have noticed the free space.
-    run(707, Config::with_damage);
+    run(53_776, Config::with_damage);
     // A member restarts during its first copy, while the leader raises an alarm for its full disk.
     run(1908, Config::with_damage);
     // Damage shows while a step of a copy handles a full disk.
-    run(3493, Config::with_damage);
+    run(31_242, Config::with_damage);
+    // A member is removed before the leader has applied its addition.
+    run(29_380, Config::with_damage);
+    // A sole voter revokes a token, adds a voter, and restarts with a damaged WAL.
+    run(4_011_264, Config::with_damage);
+    // The offer of an earlier copy arrives after that of the current one.
+    run(2_038_102, Config::random);
     // The database reverts during a copy.
-    run(196, Config::with_bad_cards);
+    run(7779, Config::with_bad_cards);
     // A member's supporters copy the other side's store during a dispute.
-    run(134, Config::with_wrong_results);
+    run(1218, Config::with_wrong_results);
 }
 
 /// Each check for forks must itself find a deliberate bug.
