@@ -182,9 +182,9 @@ fn rare_runs_pass() {
     // The offer of an earlier copy arrives after that of the current one.
     run(2_038_102, Config::random);
     // The database reverts during a copy.
-    run(7779, Config::with_bad_cards);
+    run(5_007_695, Config::with_bad_cards);
     // A member's supporters copy the other side's store during a dispute.
-    run(1218, Config::with_wrong_results);
+    run(819, Config::with_wrong_results);
 }
 
 /// Each check for forks must itself find a deliberate bug.
