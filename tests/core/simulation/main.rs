@@ -174,7 +174,7 @@ fn rare_runs_pass() {
     // A member restarts during its first copy, while the leader raises an alarm for its full disk.
     run(1908, Config::with_damage);
     // Damage shows while a step of a copy handles a full disk.
-    run(31_242, Config::with_damage);
+    run(12_852, Config::with_damage);
     // A member is removed before the leader has applied its addition.
     run(29_380, Config::with_damage);
     // A sole voter revokes a token, adds a voter, and restarts with a damaged WAL.
