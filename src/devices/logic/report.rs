@@ -286,6 +286,9 @@ pub struct ListedDevice {
     /// The setting `longest-on` of an output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_on_ms: Option<u64>,
+    /// The setting `interlock` of an output.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub interlock: String,
     /// The setting `max-age` of a switch with a topic. A number has it in `number`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub switch_max_age_ms: Option<u64>,

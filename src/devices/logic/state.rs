@@ -63,6 +63,9 @@ pub struct DeviceState {
     /// The output's setting `longest-on`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_on_ms: Option<u64>,
+    /// The output's setting `interlock`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub interlock: String,
     /// The device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
@@ -194,6 +197,7 @@ impl DeviceState {
             alert: listed.alert,
             active_low: listed.active_low,
             longest_on_ms: listed.longest_on_ms,
+            interlock: listed.interlock.clone(),
             class: listed.class.clone(),
             line: listed.line.clone(),
             unit: listed.unit.clone(),

@@ -1,11 +1,12 @@
 //! `gpio set` and `gpio pulse`: send one command to one or more outputs or virtual numbers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use solder_cli::{Session, values};
 use solder_cli_base::{CliError, CliResult, ErrorCode};
-use solder_device_logic::{Action, Command, Level, Number};
+use solder_device_logic::{Action, Command, DeviceName, Level, Number, Overview};
 
 use super::requests::{self, UserCommand};
 use super::response::CommandReport;
@@ -95,7 +96,8 @@ async fn set_one(
     session.printer().print(&CommandReport::new(command, &response))
 }
 
-/// A wrong name switches nothing. After that, one output's failure does not stop the others.
+/// A wrong name or an interlock switches nothing. After that, one output's failure does not stop
+/// the others.
 async fn set_several(
     names: &[String],
     command: &UserCommand,
@@ -106,11 +108,13 @@ async fn set_several(
     let mut outputs = Vec::new();
     for name in names {
         // Two names for one output must not toggle it twice.
-        let output = lookup(name, &overview)?.to_string();
+        let output = lookup(name, &overview)?;
         if !outputs.contains(&output) {
             outputs.push(output);
         }
     }
+    check_interlocks(&outputs, command, &overview)?;
+    let outputs: Vec<String> = outputs.iter().map(DeviceName::to_string).collect();
 
     // Print afterwards, because a closed pipe would end the process halfway through the list.
     let mut results = Vec::new();
@@ -138,4 +142,35 @@ async fn set_several(
     };
     let message = format!("the command did not succeed for {}", failed.join(", "));
     Err(CliError::other(message).with_code(code))
+}
+
+/// Rejects a command that may switch on two outputs of one interlock. The second would end the first.
+fn check_interlocks(
+    outputs: &[DeviceName],
+    command: &UserCommand,
+    overview: &Overview,
+) -> CliResult {
+    let may_switch_on = match command.parsed {
+        Some(Command::Action(action)) => action.level().is_on(),
+        command => command == Some(Command::Toggle),
+    };
+    if !may_switch_on {
+        return Ok(());
+    }
+
+    let mut members = BTreeMap::new();
+    for output in outputs {
+        let Some(state) = overview.devices.get(&output.to_string()) else { continue };
+        let group = &state.interlock;
+        if !group.is_empty()
+            && let Some(other) = members.insert((&output.board, group), output)
+        {
+            let message = format!(
+                "{other} and {output} share the interlock {group:?}, so they cannot both be on. \
+                 Name only one of them"
+            );
+            return Err(CliError::other(message).with_code(ErrorCode::Rejected));
+        }
+    }
+    Ok(())
 }

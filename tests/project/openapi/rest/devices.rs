@@ -130,6 +130,7 @@ pub(super) fn device_schema() -> Value {
         "dims": boolean().doc("The output has levels between off and on."),
         "momentary": boolean().doc("The output only pulses."),
         "longest_on_ms": integer().doc("The setting `longest-on` of an output."),
+        "interlock": string().doc("The setting `interlock` of an output."),
         "awaits_value": boolean().doc(
             "The device is unknown, but its `max-age` has not passed yet, as after a restart. \
              Its `health` is `failed`."

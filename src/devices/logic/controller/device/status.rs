@@ -132,6 +132,9 @@ impl Device {
         if let Some(output) = &self.output {
             listed.momentary = output.settings().pulse.is_some();
             listed.longest_on_ms = output.settings().longest_on.map(|time| time.as_millis() as u64);
+            if let Some(interlock) = &output.settings().interlock {
+                listed.interlock.clone_from(&interlock.group);
+            }
 
             let safe_level = output.settings().safe_level();
             if safe_level.is_on() {
