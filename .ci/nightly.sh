@@ -143,6 +143,7 @@ part_seeds() {
     step run_seeds 0..1200 replica lagging_store_catches_up_to_the_same_content
     step run_seeds 0..1500 integration one_token_creates_at_most_one_cluster
     step run_seeds 500..4000 device_logic invariants_hold_under_random_faults
+    step run_seeds 500..5000 device_logic no_delayed_command_undoes_a_later_one
     step run_seeds 200..2000 device_logic invariants_hold_across_random_reloads
     step run_seeds 1500..4000 device_logic hardware_matches_the_model
     step run_seeds 300..2000 device_logic no_output_is_on_because_of_stale_data

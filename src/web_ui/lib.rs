@@ -10,6 +10,7 @@
 //!   deleted    /page/gone                 deleted keys whose values may still be in the history
 //!   failover   /page/onward, /page/keep   one-time codes for failing over to another board
 //!   devices    /page/device               switches an output, and waits for its board to confirm
+//!              /page/ticket              a ticket for that command
 //!              /page/rule                adds, edits, pauses or removes a rule or a limit
 //!   services   /page/checks               the checks of one instance
 //!              /page/services/web/drain   like `/services/web/drain`, and likewise `undrain`
@@ -83,7 +84,7 @@ impl Extension for WebUiApi {
         let path = requested_path(exchange)?;
 
         let class = match path {
-            "/device" => RequestClass::Command,
+            "/device" | "/ticket" => RequestClass::Command,
             "/events" => RequestClass::LongWait,
             _ => overview::request_class(path),
         };
@@ -179,6 +180,7 @@ async fn handle_post(
         #[cfg(feature = "gpio")]
         "/device" => devices::post_command(api, caller, exchange).await,
         #[cfg(feature = "gpio")]
+        "/ticket" => solder_devices::api::routes::send_ticket(api, caller, exchange).await,
         #[cfg(feature = "gpio")]
         "/rule" => Box::pin(devices::post_edit(api, caller, exchange)).await,
         _ => Ok(text::not_found(exchange).await?),

@@ -8,9 +8,11 @@ use smol::block_on;
 use solder_base::signal::{join_all, within};
 use solder_client::{Client, Error};
 use test_support::http::{Connection, Response};
+use test_support::server::free_address;
 use test_support::{Cluster, wait};
 
-use super::fixture::{set_config, wait_for_lines};
+use super::fixture::pigpio::{Command, LOW, PigpioClient};
+use super::fixture::{restart, restart_with_config, set_config, wait_for_lines, wait_for_state};
 
 const DEVICES: &str = "
 gpio = 'simulated'
@@ -75,6 +77,55 @@ fn a_ticket_is_void_after_a_later_command_through_any_board() {
         }
     }
     assert_eq!(send(&cluster, 0, "lamp", "on", "Solder-Ticket: soon").status, 400);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_ticket_is_void_after_a_button_a_pigpio_write_a_put_or_a_restart() {
+    let mut cluster = start_cluster();
+    let pigpio = free_address();
+    restart_with_config(&mut cluster, 0, &format!("pigpio = '{pigpio}'\n{DEVICES}"));
+    cluster.cli(0).retry("gpio wire m0/button m0/lamp --set off");
+
+    for board in [0, 1] {
+        for way in ["button", "pigpio", "put", "restart"] {
+            cluster.cli(board).retry("gpio set m0/lamp on");
+            let ticket = ticket(&cluster, board);
+            match way {
+                "button" => drop(cluster.cli(0).ok("gpio press m0/button")),
+                "pigpio" => PigpioClient::connect(pigpio).ok(Command::Write, 17, LOW),
+                "put" => cluster.put(2, "devices/m0/lamp/set", "off"),
+                _ => {
+                    cluster.cli(0).ok("gpio set m0/lamp off");
+                    restart(&mut cluster, 0);
+                    wait_for_state(&cluster, "m0/lamp", "off");
+                }
+            }
+
+            // The board may count as offline for a moment after its restart.
+            wait::until("the command is overtaken", || {
+                let response = send(&cluster, board, "lamp", "on", &ticket);
+                assert_ne!(response.status, 200, "{way}, through {board}");
+                response.header("Solder-Error") == Some("overtaken")
+            });
+            assert_eq!(state(&cluster, "lamp"), "off", "{way}, through {board}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_ticket_of_another_board_is_valid() {
+    let cluster = start_cluster();
+
+    for (issuer, receiver) in [(1, 0), (0, 1), (2, 1)] {
+        // The boards allow for the round trip that compares their clocks.
+        wait::until("the command succeeds", || {
+            let ticket = ticket(&cluster, issuer);
+            send(&cluster, receiver, "lamp", "toggle", &ticket).status == 200
+        });
+    }
+    assert_eq!(state(&cluster, "lamp"), "on");
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Tests devices while the store rejects writes, because it is over its quota or corrupt.
 //!
-//! Boards cannot report readings then, so other boards must treat them as unknown. A command for
-//! another board is a write too. So that a user can still switch an output off, each board has a
-//! *reserve*: space beyond the quota, for commands that set an output's *safe level* (its
-//! `failsafe`, or else "off"), and for the reports of outputs.
+//! Boards cannot report readings then, so other boards must treat them as unknown. They can command only an
+//! output's *safe level*: its `failsafe`, or else "off". Each board has a *reserve*, which is space
+//! beyond the quota, for puts of that level and for the reports of outputs.
 //!
 //! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices. A client commands an output by
 //! writing the key `devices/BOARD/NAME/set`.
@@ -145,12 +144,10 @@ fn other_boards_can_command_only_the_safe_level() {
         assert_contains(&remote.fails(format!("gpio set {unsafe_command}")), NO_SPACE_ERROR);
     }
 
-    // Stop the outputs' board without causing an election. Normally a command that its board does
-    // not take is withdrawn, and fails for certain. A command from the reserve is never withdrawn,
-    // so the board may still apply it, and its outcome is unknown.
+    // Stop the outputs' board without causing an election.
     cluster.move_leader_to(1);
     cluster.stop(0);
-    assert_eq!(remote.error_code("gpio set m0/heater off"), "outcome-unknown");
+    assert_eq!(remote.error_code("gpio set m0/heater off"), "board-offline");
 
     // A full store grants no leases, so after a restart m0 has no lease for its reports. Safe
     // commands need no lease, and still reach it.
@@ -159,7 +156,7 @@ fn other_boards_can_command_only_the_safe_level() {
     wait_for_state(&cluster, "m0/pump", "unknown");
     // A board applies any command for its own devices, because that needs no write to the store.
     local.ok("gpio set m0/pump on");
-    assert_eq!(remote.ok("gpio set m0/pump off"), "m0/pump is off\n");
+    assert_contains(&remote.ok("gpio set m0/pump off"), "m0/pump is off");
     assert_eq!(local.ok("gpio get m0/pump"), "off\n");
     // All members must have accepted and rejected the same writes.
     cluster.assert_same_data_at(cluster.wait_for_status(2).revision);
@@ -198,22 +195,38 @@ fn a_put_can_command_only_the_safe_level() {
 
 #[test]
 #[ignore = "slow"]
-fn redundant_commands_cannot_use_up_the_reserve() {
+fn redundant_commands_cannot_keep_an_output_on() {
     let cluster = start_cluster();
     cluster.cli(0).ok("gpio set m0/pump on");
     wait_for_state(&cluster, "m0/pump", "on");
     fill_store(&cluster);
 
-    // The heater is off already. A long client name makes each command use much space.
+    // The heater is off already. A long client name makes each of its reports use much space.
     let path = format!("/devices/m0/heater?as={}", "x".repeat(2000));
     let mut connection = Connection::open(cluster.address(2)).unwrap();
-    let mut switch_heater_off = || connection.send("PUT", &path, &[], b"off").status;
-    assert_eq!(switch_heater_off(), 200);
-    // Commands that change nothing have a separate reserve of 64 KiB. At 2 KB each, far fewer than
-    // 100 of them use it up. The reserve for needed commands is untouched.
-    let first_error = (1..100).map(|_| switch_heater_off()).find(|&status| status != 200);
-    assert_eq!(first_error, Some(TOO_MANY_REQUESTS));
+    let mut is_published =
+        || connection.send("PUT", &path, &[], b"off").ok_json()["shared"] == true;
+    assert!((0..2000).any(|_| !is_published()), "m0 still has space for its reports");
 
-    // The pump is on, so this command is needed.
-    assert_eq!(cluster.cli(2).ok("gpio set m0/pump off"), "m0/pump is off\n");
+    assert_contains(&cluster.cli(2).ok("gpio set m0/pump off"), "m0/pump is off");
+}
+
+#[test]
+#[ignore = "slow"]
+fn redundant_puts_cannot_use_up_the_reserve() {
+    let cluster = start_cluster();
+    cluster.cli(0).ok("gpio set m0/pump on");
+    wait_for_state(&cluster, "m0/pump", "on");
+    fill_store(&cluster);
+
+    // The heater is off already. Puts that change nothing have a separate reserve of 64 KiB.
+    let mut client = cluster.client(2);
+    let padded = format!("off{}", " ".repeat(2000));
+    let mut switch_heater_off = || client.put(b"devices/m0/heater/set", padded.as_bytes());
+    switch_heater_off().unwrap();
+    assert!((1..100).any(|_| switch_heater_off().is_err()));
+
+    // The pump is on, so this put is needed.
+    client.put(b"devices/m0/pump/set", b"off").unwrap();
+    cluster.cli(0).wait_for("gpio get m0/pump", |state| state == "off\n");
 }

@@ -9,8 +9,8 @@
 # Requires root. The machines are containers run by tests/tools/debian-host. tests/tools/previous-package builds the
 # earlier packages.
 #
-# Each board has a thermometer, which reads /var/lib/house/temperature, and the outputs heater and pump. A program
-# appends each level of an output to /var/lib/house/OUTPUT. The heater follows the thermometer. Where the pump has a rule,
+# Each board has a thermometer, which reads /var/lib/house/temperature, and the outputs heater, pump and lamp. A
+# program appends each level of an output to /var/lib/house/OUTPUT. The heater follows the thermometer. Where the pump has a rule,
 # a limit blocks that rule, so a pump that was ever on means that a limit was lost.
 
 # shellcheck disable=SC2016 # the machines expand the variables in single quotes
@@ -66,6 +66,8 @@ interval = "1s"
 command = "/usr/local/bin/relay heater"
 [devices.pump]
 command = "/usr/local/bin/relay pump"
+[devices.lamp]
+command = "/usr/local/bin/relay lamp"
 END
 SETUP
     run "$1" "$install_old"
@@ -134,6 +136,17 @@ check_limit_and_singleton() {
     soon '"is_running":true' "$1" curl -s localhost:2379/singletons
 }
 
+# check_commands_for BOARD: each board switches the lamp of this board.
+check_commands_for() {
+    local sender
+    for sender in "${boards[@]}"; do
+        soon "$1/lamp is on" "$sender" solder gpio set "$1/lamp" on
+        expect on "$1" tail -n 1 $house/lamp
+        expect "$1/lamp is off" "$sender" solder gpio set "$1/lamp" toggle
+        expect off "$1" tail -n 1 $house/lamp
+    done
+}
+
 # The writer records each key whose write was acknowledged.
 start_writer() {
     on "$1" sh -c 'cat >/root/writer' <<'END'
@@ -179,6 +192,7 @@ replace_package() {
     in_parallel wait_for_writes
     wait_for_voters
     in_parallel check_board
+    in_parallel check_commands_for
 }
 
 test_rolling() {

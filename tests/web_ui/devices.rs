@@ -51,6 +51,23 @@ fn lamp_can_be_switched_with_the_keyboard() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn a_tap_for_a_frozen_board_fails_and_does_not_run_later() {
+    let mut browser = Browser::start();
+    let server = start_kitchen();
+    browser.open(&server, "");
+    browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
+
+    server.pause();
+    browser.click(KITCHEN_LAMP);
+    browser.wait_for_text("main", "Cannot reach kitchen");
+    server.resume();
+
+    // A command in the board's backlog would have come before this one.
+    assert_contains(&server.cli().retry("gpio set kitchen/GPIO17 toggle"), "is on");
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn devices_are_marked_as_outdated_while_the_server_is_unreachable() {
     let mut browser = Browser::start();
     let mut server = start_kitchen();

@@ -25,6 +25,10 @@ pub enum DeviceBug {
     FailedCommandStays,
     /// A board executes a command that its client may have withdrawn.
     ActsWithoutClaim,
+    /// A ticket stays valid after a press of a button.
+    PressIsNoCommand,
+    /// A ticket stays valid after a restart.
+    TicketOutlastsRestart,
     /// A clean stop switches nothing off.
     StopLeavesOn,
     /// No output is switched while a file is being written.

@@ -15,9 +15,10 @@
 //! - `combine`: a [`Combine`] mode for those automations, written by clients.
 //! - `limit`: a [`Limit`], written by clients with unrestricted access.
 //!
-//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another
-//! board. [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI,
-//! the web UI and MQTT show. [`Overview::plan`] checks an edit of a rule or a limit.
+//! [`controller`] decides what this board's devices do. [`call`] carries a command to another
+//! board, and [`remote`] follows one that goes through `set`. [`DeviceRegistry`] combines the keys
+//! of all boards into the [`DeviceState`] that the CLI, the web UI and MQTT show.
+//! [`Overview::plan`] checks an edit of a rule or a limit.
 //!
 //! # Terms
 //!
@@ -39,6 +40,7 @@ mod automation;
 mod automation_error;
 mod bugs;
 mod calendar;
+pub mod call;
 mod command;
 mod comparison;
 mod condition;

@@ -62,6 +62,8 @@ pub enum Failure {
     Limited { condition: String, state: String, summary: String },
     #[error("its `rest` setting keeps it off for another {}", in_whole_seconds(*remaining))]
     Resting { remaining: Duration },
+    #[error("the access token was revoked or has expired")]
+    TokenEnded,
     #[error("Solder is shutting down")]
     ShuttingDown,
     #[error("a reload is changing its definition. Try again in a moment")]
@@ -131,6 +133,8 @@ pub enum InvalidCommand {
     MalformedSet(ActionError),
     #[error("`press` is ignored: {0}")]
     MalformedPress(ActionError),
+    #[error("its board does not know this command. Upgrade that board")]
+    UnknownCall,
     #[error("this board has no such device or line")]
     NoSuchDevice,
     #[error("this board has no such device, and its config does not allow using free lines")]

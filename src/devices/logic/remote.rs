@@ -1,5 +1,5 @@
-//! The client's side of a command for another board: when to wait, when to withdraw, and what to
-//! report.
+//! The client's side of a command that goes through the keys, because it cannot be a
+//! [call](crate::call): when to wait, when to withdraw, and what to report.
 //!
 //! 1. The client puts the command in the device's key `set`, on a lease, in revision R.
 //! 2. The board claims the command: it rewrites `set` if that is still at revision R. It switches

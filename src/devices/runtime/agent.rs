@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
 use std::io;
+use std::mem;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -19,7 +20,7 @@ use futures_lite::future::{or, poll_once, race, yield_now};
 use smol::channel::Sender;
 use solder_base::blocking::unblock;
 use solder_base::signal::{Job, finished, first_finished, sleep_until, within};
-use solder_base::types::{LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
+use solder_base::types::{LeaseId, ReservePurpose, Revision, TxnRequest, scaled_timeout};
 use solder_datadir::board::record;
 use solder_device_logic::controller::{
     Changes, Config, Controller, Dimming, Effect, Guards, KnownOutputs, LeftOnOutputs, ReportCheck,
@@ -123,6 +124,8 @@ pub(super) struct DeviceAgent {
     pub(super) guard_file: GuardFile,
     pub(super) known: KnownOutputsFile,
     pub(super) history: HistoryRecorder,
+    /// An output has switched since the history last saw the outputs.
+    pub(super) has_switched: bool,
     pub(super) clock: ClockMonitor,
     capacity: CapacityMonitor,
     pub(super) retiring: Retiring,
@@ -150,6 +153,13 @@ pub(super) struct KeyFeed {
     /// The rules that were last read from their file, or written to it.
     pub(super) copy: RuleCopy,
     pub(super) is_copying: bool,
+}
+
+impl KeyFeed {
+    /// The revision up to which the controller has received all keys, if that is known.
+    pub(super) fn delivered_revision(&self) -> Option<Revision> {
+        self.watch.as_ref()?.delivered_revision()
+    }
 }
 
 /// The parts of this process that wait for the agent.
@@ -254,6 +264,7 @@ impl DeviceAgent {
             guard_file,
             known,
             history,
+            has_switched: false,
             retiring: Retiring::default(),
             tokens: TokenMonitor::default(),
             is_current: false,
@@ -489,6 +500,7 @@ impl DeviceAgent {
                 Err(error) => Err(EffectError::new(error)),
             };
             agent.controller.driven(now, &name, result);
+            agent.has_switched = true;
         });
     }
 
@@ -505,6 +517,7 @@ impl DeviceAgent {
         }
 
         self.controller.driven(self.now(), name, result.map_err(EffectError::new));
+        self.has_switched = true;
     }
 
     /// A limit or `off --keep` changes the safe level of an output that otherwise fails to "on".
@@ -680,7 +693,7 @@ impl DeviceAgent {
         }
     }
 
-    /// Starts a command that was given on this board.
+    /// Starts a command that has bypassed the key `set`.
     pub(super) fn start_command(
         &mut self,
         now: Duration,
@@ -705,6 +718,9 @@ impl DeviceAgent {
             }
             LocalCommand::Number(value) => {
                 self.controller.set_number(now, name, value, &by.name, id)?
+            }
+            LocalCommand::SharedNumber(value) => {
+                self.controller.set_shared_number(now, name, value, &by.name, id)?
             }
             LocalCommand::Press(is_on) => {
                 let _ = reply.try_send(Ok(self.press(name, is_on.into())?));
@@ -796,6 +812,11 @@ impl DeviceAgent {
         inbox.report_stats.update(|stats| ReportStats { bytes, ..stats });
 
         self.notify_listeners();
+
+        // The history's own batches would miss a short run.
+        if mem::take(&mut self.has_switched) {
+            self.history.observe_changes(self, self.now());
+        }
 
         let has_changed = self.controller.take_changed();
         if has_changed {

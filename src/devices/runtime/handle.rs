@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
-use solder_device_logic::controller::{Changes, Controller, Cursor};
+use solder_device_logic::controller::{Changes, Controller, Cursor, Given};
 use solder_device_logic::{Action, Bias, Command, Failure, Level, Number, Report};
 
 use super::agent::{DeviceAgent, ReplySender};
 use super::command_result::{CommandError, CommandReply, Rejection, Uncertainty};
-use super::gateway::CommandRequest;
+use super::gateway::CommandSender;
 
 /// The capacity of the request queue. Each client waits for its response, so this counts concurrent
 /// clients.
@@ -37,6 +37,18 @@ pub(super) enum LocalCommand {
     /// A pigpio client's write. It is saved only once the client pauses.
     PinLevel(Level),
     Number(Number),
+    /// A number from a client of another board.
+    SharedNumber(Number),
+}
+
+/// When a command was given, and until when it may start.
+#[derive(Clone, Copy)]
+pub(super) struct CommandTimes {
+    /// The time of its ticket, or else of its arrival at the gateway.
+    pub(super) given_at: Instant,
+    pub(super) has_ticket: bool,
+    /// This does not apply to the safe level.
+    pub(super) expires_at: Instant,
 }
 
 impl LocalCommand {
@@ -46,10 +58,14 @@ impl LocalCommand {
             LocalCommand::Action(action) => action,
             LocalCommand::Toggle => controller.toggle_action(name),
             LocalCommand::Press(is_on) => return !is_on,
-            LocalCommand::Number(_) => return false,
+            LocalCommand::Number(_) | LocalCommand::SharedNumber(_) => return false,
             LocalCommand::PinLevel(level) => Action::Level(level),
         };
         Command::Action(action).makes_safe(controller.safe_level(name))
+    }
+
+    fn action(self) -> Option<Action> {
+        if let LocalCommand::Action(action) = self { Some(action) } else { None }
     }
 }
 
@@ -126,6 +142,8 @@ impl AgentInbox {
 #[derive(Clone)]
 pub struct AgentHandle {
     requests: Sender<AgentRequest>,
+    /// The agent knows of every command since this time, although it starts later.
+    created_at: Instant,
     report_stats: Rc<Cell<ReportStats>>,
     has_started: Rc<Cell<bool>>,
 }
@@ -138,6 +156,7 @@ impl AgentHandle {
 
         let handle = AgentHandle {
             requests,
+            created_at: Instant::now(),
             report_stats: report_stats.clone(),
             has_started: has_started.clone(),
         };
@@ -153,21 +172,26 @@ impl AgentHandle {
     /// the hardware has the level, and the command would survive a power cut.
     pub(super) async fn execute(
         &self,
-        request: &CommandRequest,
+        name: String,
         command: LocalCommand,
+        by: CommandSender,
+        times: CommandTimes,
     ) -> Result<CommandReply, CommandError> {
-        let name = request.device.name.clone();
-        let by = request.sender.clone();
-        let expires_at = request.expires_at();
-        let ticket_issued_at = request.ticket.and_then(|ticket| ticket.issued_at);
+        let CommandTimes { given_at, has_ticket, expires_at } = times;
+        let is_recorded = given_at >= self.created_at;
 
         let start = move |agent: &mut DeviceAgent, now: Duration, reply: ReplySender| {
             // A request waits for as long as the agent takes to start.
             let is_late =
                 Instant::now() >= expires_at && !command.makes_safe(&agent.controller, &name);
-            let is_overtaken = ticket_issued_at.is_some_and(|issued_at| {
-                agent.controller.has_command_since(&name, now.saturating_sub(issued_at.elapsed()))
-            });
+
+            let at = now.saturating_sub(given_at.elapsed());
+            let given = if has_ticket {
+                Given::Ticket(is_recorded.then_some(at))
+            } else {
+                Given::WithoutTicket(at)
+            };
+            let is_overtaken = agent.controller.is_overtaken(now, &name, command.action(), given);
 
             let started = if is_late {
                 Err(Rejection::Late)

@@ -122,6 +122,11 @@ impl KeyWatch {
         }
         Ok(Some(rows))
     }
+
+    /// The revision up to which `next` has returned all changes. `None` while changes are waiting.
+    pub(super) fn delivered_revision(&self) -> Option<Revision> {
+        self.stream.synced()
+    }
 }
 
 fn is_list(key: &[u8]) -> bool {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::poll_once;
+use solder_base::types::Revision;
 use solder_device_logic::KeyRow;
 
 use super::key_reader::KeyWatch;
@@ -32,6 +33,10 @@ impl PacedWatch {
     pub(super) fn pause(&mut self, rules: usize) {
         let pause = PAUSE_PER_RULE * u32::try_from(rules).unwrap_or(u32::MAX);
         self.paused_until = Some(Instant::now() + pause.min(PAUSE_MAX));
+    }
+
+    pub(super) fn delivered_revision(&self) -> Option<Revision> {
+        self.watch.delivered_revision()
     }
 
     /// Waits for changed keys. Returns `None` if the watch is lost. Cancel-safe.

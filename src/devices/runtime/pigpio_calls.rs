@@ -195,6 +195,9 @@ impl DeviceAgent {
         )
         .map_err(|_| PinError::NotPermitted)?;
         self.run_controller();
+
+        // A program may switch a line thousands of times a second, so the history gets batches.
+        self.has_switched = false;
         Ok(())
     }
 

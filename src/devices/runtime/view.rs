@@ -33,7 +33,7 @@ use solder_device_logic::{
 use solder_member::Cluster;
 use solder_mvcc::store::RevRecord;
 
-use super::gateway::{CommandLease, TicketIssuer};
+use super::gateway::Calls;
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
 use super::key_reader::{KeyReader, key_row};
@@ -60,9 +60,7 @@ pub(super) struct ViewState {
     wake: Signal,
     /// Callers of `read_own` take turns, or the agent could build a registry for each at once.
     own_turn: Rc<Budget>,
-    /// The newest lease for commands to other boards.
-    pub(super) command_lease: Cell<Option<CommandLease>>,
-    pub(super) tickets: TicketIssuer,
+    pub(super) calls: Calls,
 }
 
 /// The facts about the cluster that the cached registry reflects.
@@ -112,7 +110,7 @@ struct PendingChanges {
 
 impl View {
     pub fn new(cluster: Cluster, history: HistoryRecorder) -> View {
-        View(Rc::new(ViewState {
+        let view = View(Rc::new(ViewState {
             cluster,
             agent: OnceCell::new(),
             history,
@@ -120,9 +118,10 @@ impl View {
             subscribers: RefCell::default(),
             wake: Signal::new(),
             own_turn: Budget::new(1),
-            command_lease: Cell::new(None),
-            tickets: TicketIssuer::new(),
-        }))
+            calls: Calls::new(),
+        }));
+        view.serve_calls();
+        view
     }
 
     pub fn cluster(&self) -> &Cluster {

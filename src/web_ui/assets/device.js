@@ -6,7 +6,7 @@ import { hasSparkline, sparkline } from "./history.js";
 import { describeHold } from "./priorities.js";
 import { deviceProblems } from "./problems.js";
 import { describeAlarmCause } from "./readings.js";
-import { apiPost, canWriteDevice } from "./server.js";
+import { canWriteDevice, postCommand } from "./server.js";
 import { describeCause, isAlerting, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
 /** A board reports a new level shortly after it confirms the command. The slider keeps its position for this long. */
@@ -78,7 +78,7 @@ export async function sendCommand(device, value) {
   commandErrors.delete(device.id);
   notifyCommandChange();
   const request = { board: device.board, name: device.key, value, when: isOutdated(device) ? "back" : "now" };
-  const response = await apiPost("device", request).catch((error) => ({ error: error.message }));
+  const response = await postCommand(request).catch((error) => ({ error: error.message }));
   if (response.error) commandErrors.set(device.id, response.error.replace(`${device.id}: `, ""));
   command.hasResponse = true;
   notifyCommandChange();

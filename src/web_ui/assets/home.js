@@ -10,7 +10,7 @@ import { describeVirtual, isSetPoint, numbersView, numberTiles } from "./number.
 import { overrideView, ruleActionsView } from "./output.js";
 import { deviceProblems } from "./problems.js";
 import { listFilter } from "./search.js";
-import { apiPost, canWriteDevice, session, writeKey } from "./server.js";
+import { apiPost, canWriteDevice, postCommand, session, writeKey } from "./server.js";
 import { allBoards, allDevices, isOffline, model } from "./state.js";
 
 /** With more devices than this, the search field appears, and rooms in which nothing is on or wrong are collapsed. */
@@ -87,7 +87,7 @@ function simulatorButtons(board) {
   const button = (text, value, line) => {
     const onclick = async () => {
       const { free } = model.lines.get(board);
-      const response = await apiPost("device", { board, name: free.includes(line) ? line : free[0], value }).catch((error) => ({ error: error.message }));
+      const response = await postCommand({ board, name: free.includes(line) ? line : free[0], value }).catch((error) => ({ error: error.message }));
       setContent(message, response.error);
     };
     return el("button", { "aria-label": `${text} on ${board}`, onclick }, icon("plus"), text);

@@ -6,7 +6,7 @@ import { setAttr, syncChildren, textInput } from "./dom.js";
 import { button } from "./forms.js";
 import { describeMeasured } from "./readings.js";
 import { ruleInputs } from "./rules.js";
-import { apiPost } from "./server.js";
+import { postCommand } from "./server.js";
 import { isOutdated } from "./state.js";
 
 /** @import { View } from "./output.js" */
@@ -52,7 +52,7 @@ class ValueSender {
     let response;
     do {
       value = this.pending;
-      const request = apiPost("device", { board, name: key, value });
+      const request = postCommand({ board, name: key, value });
       response = await request.catch((error) => ({ error: error.message }));
     } while (value !== this.pending);
 

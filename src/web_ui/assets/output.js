@@ -9,7 +9,7 @@ import { findOpinion, priorityView } from "./priorities.js";
 import { hasValueRule } from "./readings.js";
 import { NEW_LIMIT, NEW_RULE, openRuleEditor } from "./rule-editor.js";
 import { canEdit } from "./rules.js";
-import { apiPost, canWriteDevice } from "./server.js";
+import { canWriteDevice, postCommand } from "./server.js";
 import { isAlerting, isOutdated } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
@@ -47,7 +47,7 @@ function openTimerForm(device) {
     action: "Start",
     async submit() {
       const value = `${level.value} for ${count.valueAsNumber}${unit.value}`;
-      const response = await apiPost("device", { board: device.board, name: device.key, value });
+      const response = await postCommand({ board: device.board, name: device.key, value });
       if (response.error) throw new Error(response.error.replace(`${device.id}: `, ""));
     },
   });

@@ -4,6 +4,15 @@
 const IDLE_TIMEOUT_MS = 16000;
 const RETRY_MS = 2000;
 
+/** A command is not sent later than this after the tap. */
+const COMMAND_TIMEOUT_MS = 3000;
+
+/** How long the result of a command can take. A device can be a slow program. */
+const RESULT_TIMEOUT_MS = 90000;
+
+/** A command that has crossed another command is sent again within this time after the tap. */
+const OVERTAKEN_RETRY_MS = 1000;
+
 let eventSource = null;
 let subscription = null;
 let lastEventMs = 0;
@@ -16,7 +25,7 @@ let retryTimer = 0;
 export let session = { board: "", token: "", limits: {} };
 
 /** The POST requests that change nothing. */
-const READING_POSTS = ["login", "qr", "v3/cluster/access/list"];
+const READING_POSTS = ["login", "qr", "ticket", "v3/cluster/access/list"];
 
 /** Returns a successful response. Throws an error with the HTTP `status`, or without one if the board is unreachable. */
 async function sendRequest(path, options) {
@@ -42,9 +51,29 @@ async function sendRequest(path, options) {
 export const apiGet = (path, parameters = {}) => sendRequest(`${path}?${new URLSearchParams(parameters)}`).then((response) => response.json());
 
 /** A path that starts with `v3/` calls an RPC with this browser's permissions. */
-export function apiPost(path, body = {}) {
-  const headers = { "Content-Type": "application/json", "Solder-Token": session.token };
-  return sendRequest(path, { method: "POST", headers, body: JSON.stringify(body) }).then((response) => response.json());
+export function apiPost(path, body = {}, options = {}) {
+  const headers = { "Content-Type": "application/json", "Solder-Token": session.token, ...options.headers };
+  return sendRequest(path, { ...options, method: "POST", headers, body: JSON.stringify(body) }).then((response) => response.json());
+}
+
+/**
+ * Sends a device command with a ticket, so that a delayed command cannot undo a later one.
+ * @param {{ board: string, name: string, value: string, when?: string }} command
+ * @returns {Promise<{ error?: string }>}
+ */
+export async function postCommand(command) {
+  const tappedAtMs = Date.now();
+  const send = (headers = {}) => apiPost("device", command, { headers, signal: AbortSignal.timeout(RESULT_TIMEOUT_MS) });
+  let response;
+  do {
+    const { ticket } = await apiPost("ticket", {}, { signal: AbortSignal.timeout(COMMAND_TIMEOUT_MS) });
+    // The timeout does not run while a phone sleeps.
+    if (Date.now() - tappedAtMs > COMMAND_TIMEOUT_MS + OVERTAKEN_RETRY_MS) return { error: "The command was delayed, so it was not sent." };
+    response = await send({ "Solder-Ticket": ticket });
+    // A flood of other commands must not keep an output on.
+    if (response.overtaken && command.value.startsWith("off") && Date.now() - tappedAtMs < OVERTAKEN_RETRY_MS) return send();
+  } while (response.overtaken && Date.now() - tappedAtMs < OVERTAKEN_RETRY_MS);
+  return response;
 }
 
 /** Posts to a route that takes no body, and responds with text. */

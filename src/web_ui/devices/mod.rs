@@ -15,13 +15,14 @@ use solder_api::codec::text::{bad_request, read_json, send_json};
 use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use solder_auth::{Need, Rights};
 use solder_base::types::KeyRange;
+use solder_client::internal::ErrorClass;
 use solder_device_logic::controller::{ShownCause, is_override_note};
 use solder_device_logic::{ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
 use solder_device_runtime::{Command, IfOffline, Subscription};
 use solder_devices::api::DeviceStatus;
 use solder_devices::api::routes::{
     CommandTarget, LimitInputs, ReadScope, add_orphans, command_request, device_status, overview,
-    send_command, view, withdraw,
+    read_ticket, send_command, view, withdraw,
 };
 use solder_http::Exchange;
 
@@ -52,6 +53,7 @@ pub(crate) async fn post_command(
         let command = parse_command(api, caller, &device, value).await?;
         let mut request = command_request(api, caller, exchange, device, command, "the web UI");
         request.if_offline = when;
+        request.ticket = read_ticket(api, exchange).await?;
         send_command(api, caller, &request).await.map(|reply| reply.control)
     };
 
@@ -59,7 +61,10 @@ pub(crate) async fn post_command(
     let response = match result {
         Ok(None) => json!({}),
         Ok(Some(control)) => json!({ "control": control }),
-        Err(HandlerError::Api(error)) => json!({ "error": api.explain(error).text() }),
+        Err(HandlerError::Api(error)) => {
+            let is_overtaken = error.class() == ErrorClass::Overtaken;
+            json!({ "error": api.explain(error).text(), "overtaken": is_overtaken })
+        }
         Err(HandlerError::Closed) => return Err(HandlerError::Closed),
     };
     send_json(exchange, response).await

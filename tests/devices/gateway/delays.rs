@@ -12,12 +12,11 @@ use super::{House, OTHER, OWNER, PUMP_LINE};
 use crate::devices::fixture::pigpio::{Command, HIGH, LOW, NOT_PERMITTED, OUTPUT, PigpioClient};
 use crate::devices::fixture::{input_config, output_config, start_cluster};
 
-/// Longer than a command stays valid, and shorter than its lease.
+/// Longer than a command stays valid.
 const STALL: Duration = Duration::from_secs(14);
 
-/// With two boards, nothing is committed while one of their disks stalls. A raw toggle must
-/// expire too.
-fn check_pulse_during_stall(stalled: usize, leader: usize, send_pulse: fn(&House)) {
+/// Starts two boards, so that nothing is committed while the returned disk stalls.
+fn start_with_stalling_disk(stalled: usize, leader: usize) -> (House, Hold) {
     let mut cluster = Cluster::named(&["m0", "m1"]);
     // With these timeouts, the boards do not notice the stall.
     cluster
@@ -26,8 +25,14 @@ fn check_pulse_during_stall(stalled: usize, leader: usize, send_pulse: fn(&House
     let disk = Hold::new(cluster.server_mut(stalled), "WAL sync");
     let house = House::start_with(OTHER, cluster);
     house.cluster.move_leader_to(leader);
-    // The sender now has a lease for its commands, so its next write is the pulse.
     house.wait_for_owner();
+    (house, disk)
+}
+
+/// "On" pulses a momentary output.
+fn check_puts_during_stall(stalled: usize, leader: usize) {
+    let (house, disk) = start_with_stalling_disk(stalled, leader);
+    let key = format!("devices/m0/{}/set", output_for("pulse"));
 
     disk.begin();
     thread::scope(|scope| {
@@ -36,41 +41,40 @@ fn check_pulse_during_stall(stalled: usize, leader: usize, send_pulse: fn(&House
             disk.release();
         });
         scope.spawn(|| house.send(Interface::Put, "toggle").unwrap_err());
-        send_pulse(&house);
+        house.cluster.cli(OTHER).fails(["put", &key, "on", "--command-timeout=30s"]);
     });
 
     house.assert_never_on();
 }
 
-fn pulse_over_http(house: &House) {
-    house.send(Interface::Http, "pulse").unwrap_err();
+#[test]
+#[ignore = "slow"]
+fn a_raw_pulse_or_toggle_does_not_outlast_a_stall_of_the_leader() {
+    check_puts_during_stall(OTHER, OTHER);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_raw_on_for_a_momentary_output_does_not_outlast_a_stall() {
-    check_pulse_during_stall(OTHER, OTHER, |house| {
-        let key = format!("devices/m0/{}/set", output_for("pulse"));
-        house.cluster.cli(OTHER).fails(["put", &key, "on", "--command-timeout=30s"]);
-    });
+fn a_raw_pulse_or_toggle_does_not_outlast_a_stall_of_its_board() {
+    check_puts_during_stall(OWNER, OTHER);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_pulse_does_not_outlast_a_stall_of_the_leader() {
-    check_pulse_during_stall(OTHER, OTHER, pulse_over_http);
-}
+fn a_command_for_another_board_waits_for_no_disk() {
+    for (stalled, leader) in [(OTHER, OTHER), (OTHER, OWNER), (OWNER, OTHER)] {
+        let (house, disk) = start_with_stalling_disk(stalled, leader);
+        let mut probe = house.probe();
+        house.wait_for_owner();
 
-#[test]
-#[ignore = "slow"]
-fn a_pulse_does_not_outlast_a_stall_of_its_sender() {
-    check_pulse_during_stall(OTHER, OWNER, pulse_over_http);
-}
+        disk.begin();
+        house.send(Interface::Http, "pulse").unwrap();
+        assert_eq!(probe.take_edges(), ["door on", "door off"]);
 
-#[test]
-#[ignore = "slow"]
-fn a_pulse_does_not_outlast_a_stall_of_its_board() {
-    check_pulse_during_stall(OWNER, OTHER, pulse_over_http);
+        disk.release();
+        house.wait_for_owner();
+        assert!(probe.take_edges().is_empty());
+    }
 }
 
 #[test]
@@ -129,7 +133,9 @@ fn other_mqtt_commands_do_not_crowd_out_off() {
     let mut probe = house.probe();
     probe.set_pump(true);
 
-    // m2 has no devices, so each of these commands waits five seconds for a response.
+    // Each of these commands waits five seconds for a response.
+    house.cluster.move_leader_to(OWNER);
+    house.cluster.pause(2);
     for index in 0..300 {
         house.broker.publish(&format!("solder/m2/lamp{index}/set"), "on");
     }

@@ -3,6 +3,7 @@
 //! In the fixture [`House`], the board `m0` has the outputs `pump` and `door`. The door is
 //! momentary. A *raw* command is a write to the output's key `set`.
 
+mod calls;
 mod delays;
 pub(super) mod interfaces;
 mod probe;

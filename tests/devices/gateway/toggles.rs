@@ -43,7 +43,8 @@ fn a_full_store_accepts_only_the_toggle_that_switches_off() {
     let mut probe = house.probe();
     fill_store(&house.cluster);
 
-    assert_eq!(toggle_from(&house, &[1, 2, 1, 2]), 1);
+    assert_eq!(toggle_from(&house, &[1]), 1);
+    assert_eq!(toggle_from(&house, &[1, 2]), 0);
     assert_eq!(probe.take_edges(), ["pump off"]);
 }
 

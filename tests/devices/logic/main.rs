@@ -7,6 +7,7 @@
 //! |---|---|
 //! | this file | The safety invariants, in the fault simulator [`sim`] |
 //! | [`priorities`] | Random rules, limits and commands against a model, in the same simulator |
+//! | [`ordering`] | Delayed commands from every source, in the same simulator |
 //! | [`reloads`] | Config reloads, in the same simulator |
 //! | [`stale_data`] | Outputs that depend on other boards, in the same simulator |
 //! | [`year`] | Schedules and a thermostat against a model, for a whole year |
@@ -28,6 +29,7 @@
 
 mod board_pair;
 mod calendar;
+mod ordering;
 mod priorities;
 mod recipes;
 mod record;
@@ -53,7 +55,7 @@ const SEEDS: Range<u64> = 0..500;
 
 /// A pass means little unless the seeds have produced each of these events often enough.
 /// The names are those that the simulator passes to `World::record_coverage`.
-const REQUIRED_EVENTS: [&str; 26] = [
+const REQUIRED_EVENTS: [&str; 28] = [
     // The store rejects writes: it is over its quota, is corrupt, or has no space for its WAL.
     "full stores",
     "corrupt alarms",
@@ -80,6 +82,9 @@ const REQUIRED_EVENTS: [&str; 26] = [
     "commands unknown",
     // A client tried to take back a command that it had written to the store.
     "withdrawals",
+    // A call arrived at the output's board again, or could not start in time.
+    "repeated calls",
+    "expired calls",
     "pulses",
     "hung sensors",
     // A device changed so often that its board limited the writes of its state.
@@ -95,6 +100,7 @@ const REQUIRED_EVENTS: [&str; 26] = [
 /// Simulates random boards under random faults, and then checks that they have recovered.
 fn simulate(seed: u64, bugs: DeviceBugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
+        world.sends_calls = !seed.is_multiple_of(2);
         world.add_random_boards();
         world.schedule_partial_faults(sim::FAULT_RARITY);
         world.run_faults_and_recovery();

@@ -57,6 +57,7 @@ pub(super) use self::history::{handle_history, serve_history_topic};
 pub(super) use self::metrics::write_metrics;
 pub(super) use self::raw_commands::{execute_if_cut_off, propose_commands};
 pub(super) use self::rest::handle;
+pub use self::rest::{read_ticket, send_ticket};
 pub use self::switchable::LimitInputs;
 pub(super) use self::switchable::check_switchable;
 pub use self::target::CommandTarget;

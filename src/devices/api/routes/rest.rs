@@ -181,7 +181,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let mut request =
         command_request(api, caller, exchange, target.device.clone(), command, client_name);
     request.if_offline = when;
-    request.ticket = parse_ticket(api, exchange)?;
+    request.ticket = read_ticket(api, exchange).await?;
     let reply = send_command(api, caller, &request).await?;
 
     // The notes read the store, which must not delay the command.
@@ -229,15 +229,20 @@ async fn issue_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
     if !query::parse_strict(exchange.query(), &["ticket"])?.flag("ticket")? {
         return Err(bad_request("name a device, as in POST /devices/kitchen/lamp").into());
     }
+    send_ticket(api, caller, exchange).await
+}
 
+/// Responds with a new [`Ticket`].
+pub async fn send_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     // A ticket has the store's revision, so it is only for clients that may see a device.
     ReadScope::for_caller(api, caller).await?;
     send_json(exchange, json!({ "ticket": view(api)?.gateway().issue_ticket() })).await
 }
 
-fn parse_ticket(api: &Api, exchange: &Exchange<'_>) -> ApiResult<Option<Ticket>> {
+/// Reads the ticket in the header of a command, if it has one.
+pub async fn read_ticket(api: &Api, exchange: &Exchange<'_>) -> ApiResult<Option<Ticket>> {
     let Some(header) = exchange.header(TICKET_HEADER) else { return Ok(None) };
-    match view(api)?.gateway().parse_ticket(&String::from_utf8_lossy(header)) {
+    match view(api)?.gateway().read_ticket(&String::from_utf8_lossy(header)).await {
         Some(ticket) => Ok(Some(ticket)),
         None => Err(bad_request("the ticket is not valid. Get one with POST /devices?ticket")),
     }

@@ -136,17 +136,18 @@ pub(crate) enum GpioCommand {
     /// an override.
     ///
     /// If a board does not respond within 5 seconds, the command is withdrawn. A long election
-    /// timeout raises that to at most 10 seconds. The outcome is
-    /// unknown if the board or the quorum is lost during the command, or after 60 seconds of
-    /// waiting for a program or an interlock. A command that was stored while the board was offline
-    /// or cut off does not end 'off --for' or 'off --keep' early.
+    /// timeout raises that to at most 10 seconds. The outcome is unknown if the board is lost
+    /// during the command, or after 60 seconds of waiting for a program or an interlock. A command
+    /// that was stored while the board was offline or cut off does not end
+    /// 'off --for' or 'off --keep' early.
     ///
     /// The output's own board runs the timer of --for, so the timer needs no network. A later
     /// command, or a press on a toggle wire, replaces the timer. The setting longest-on still
     /// applies.
     ///
-    /// If you list several outputs and a name is wrong, nothing is switched. If one output fails,
-    /// the others are still switched, and the exit status is 1.
+    /// If you list several outputs, nothing is switched if a name is wrong, or if two outputs of one
+    /// interlock could come on. If one output fails, the others are still switched, and the exit
+    /// status is 1.
     ///
     /// In JSON output, `pending` means that the command waits for an offline board, so there is no
     /// `state`. `until` is the event that ends an override. `until_time` is its latest time, or

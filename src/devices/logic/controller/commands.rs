@@ -1,4 +1,5 @@
-//! Checks and starts commands. A command that is given on this board needs no quorum.
+//! Checks and starts commands. A *local* command has come from a client of this board, or as a
+//! [call](crate::call). It needs no quorum. `device::last_command` orders the commands.
 //!
 //! A command can also turn a [free line](crate#terms) into a device: `input` makes the line an
 //! input, and a level makes it an output. An output with a limit, `off for` or `off keep` is
@@ -10,12 +11,12 @@ use solder_base::types::Revision;
 
 use super::Controller;
 use super::common::{Cause, Timing, Urgency};
-use super::device::{DeviceSpec, Dimming, Role};
+use super::device::{DeviceSpec, Dimming, Given, Role};
 use super::interface::Effect;
 use super::output::{Output, Waiter};
 use crate::{
-    Action, Bias, DeviceName, Failure, InvalidCommand, KeyPart, Level, LineMode, Number,
-    OutputRules,
+    Action, Bias, Command, DeviceBug, DeviceName, Failure, InvalidCommand, KeyPart, Level,
+    LineMode, Number, OutputRules,
 };
 
 /// A pigpio client may blink an output. The level is published only after this long without a
@@ -49,13 +50,35 @@ impl Controller {
                 .is_some_and(|output| output.settings().wires_only_when_cut_off)
     }
 
-    /// Tells whether the device has had a command at this time or later, from any board.
-    pub fn has_command_since(&self, name: &str, time: Duration) -> bool {
-        self.devices.get(name).is_some_and(|device| device.commanded_at() >= Some(time))
+    /// Tells whether a local command must be dropped, because it could undo a later command.
+    /// A toggle, a press and a number have no `action`.
+    pub fn is_overtaken(
+        &self,
+        now: Duration,
+        name: &str,
+        action: Option<Action>,
+        given: Given,
+    ) -> bool {
+        let device = self.devices.get(name);
+        match given {
+            Given::Ticket(None) => !self.config.bugs.has(DeviceBug::TicketOutlastsRestart),
+            Given::Ticket(Some(at)) => device.is_some_and(|it| it.has_command_since(at)),
+            Given::WithoutTicket(at) => {
+                let is_harmless = action.is_some_and(|action| {
+                    Command::Action(action).makes_safe(self.safe_level(name))
+                        && !self.ends_lasting_off(name, action)
+                });
+                !is_harmless && device.is_some_and(|it| it.has_overtaken_delayed(now, at))
+            }
+        }
     }
 
-    /// Starts a command that was given on this board. [`Effect::Reply`] responds to it, unless it
-    /// is rejected here.
+    /// Tells whether the commands and limits in the keys that have been delivered are in effect.
+    pub fn has_acted_on_keys(&self, name: &str) -> bool {
+        self.link.is_watching() && !self.is_claiming(name)
+    }
+
+    /// Starts a local command. [`Effect::Reply`] responds to it, unless it is rejected here.
     pub fn command(
         &mut self,
         now: Duration,
@@ -108,6 +131,25 @@ impl Controller {
             &self.devices[name],
             &self.link,
         ));
+        Ok(())
+    }
+
+    /// Like `set_number`, for a client of another board. That client reads the value from the
+    /// cluster, so even a reading is published before the reply.
+    pub fn set_shared_number(
+        &mut self,
+        now: Duration,
+        name: &str,
+        value: Number,
+        by: &str,
+        id: u64,
+    ) -> Result<(), Failure> {
+        self.check_has_no_topic(name)?;
+        self.apply_number(now, name, value, by, None)?;
+
+        let device = &mut self.devices[name];
+        device.mark_changed(Urgency::Immediate);
+        self.replies.respond_when_published(now, id, device);
         Ok(())
     }
 

@@ -130,7 +130,9 @@ impl Controller {
         lease: LeaseId,
         timing: Timing,
     ) {
+        let changed_at = self.freshness.changed_at(now, input);
         let observation = report.and_then(|report| Observation::from_report(report, lease));
+        let observation = observation.map(|seen| Observation { changed_at, ..seen });
         self.notify_wires(now, input, observation, timing);
     }
 

@@ -80,7 +80,8 @@ pub use self::common::{
 pub use self::conditions::WallClock;
 use self::conditions::{Readers, Readings};
 pub use self::device::{
-    CounterSpec, DeviceSpec, Dimming, NoValue, NumberSpec, Role, SensorSpec, TopicSpec, TopicValue,
+    CounterSpec, DeviceSpec, Dimming, Given, NoValue, NumberSpec, Role, SensorSpec, TopicSpec,
+    TopicValue,
 };
 use self::device::{Device, Devices, ReadQueue};
 pub use self::driver::LeftOnOutputs;
@@ -241,6 +242,8 @@ impl Controller {
             Device::new(now, full_name, spec, self.link.has_synced(), self.config.bugs);
         if let Some(previous) = self.devices.remove(name) {
             device.inherit(previous);
+            // Making a free line an input is how a program switches it off.
+            device.record_command(now);
         }
 
         // A device that is added later continues the versions that the cluster has for its name.

@@ -15,16 +15,13 @@
 //! A toggle is always claimed, and inverts the level that the output has when the claim succeeds.
 //!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
-//! has an unknown age. A claimed command is also dropped as late if it has crossed a command that
-//! was given on this board, because its client may have given it up for that command.
+//! has an unknown age. A claimed command is also dropped as late if it has crossed a command from
+//! another source, because its client may have given it up for that command.
 //!
 //! A client simulates a press by writing a level to an input's key `press`. The board passes it to
 //! the simulated line, and reports the outcome. Deleting the key releases the input.
 //!
-//! Each successful toggle flips the output once, even if several boards send one simultaneously.
-//! That does not hold for a toggle that waits for an offline board, or while the store is full.
-//! Overlapping commands replace each other, except that up to 16 equal levels, or values for one
-//! virtual number, succeed together.
+//! The key holds one command, so a command that is overwritten before its claim fails.
 
 use std::time::Duration;
 
@@ -46,9 +43,6 @@ const MISSING_MAX: usize = 32;
 
 const MISSING_NAME_BYTES_MAX: usize = 128;
 
-/// The maximum number of identical commands that share one claim.
-const DUPLICATES_MAX: usize = 15;
-
 impl Controller {
     /// Tells whether a report of this device claims a command.
     pub fn is_claiming(&self, name: &str) -> bool {
@@ -58,7 +52,7 @@ impl Controller {
     /// Starts a command whose claim has succeeded, or processes a new command in `set`.
     pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, timing: Timing) {
         let revision = self.keys.device(name).revision(KeyPart::Set);
-        let duplicates = self.resolve_claim(now, name, timing).unwrap_or_default();
+        self.resolve_claim(now, name, timing);
 
         let is_received =
             self.devices.get(name).is_some_and(|device| device.has_received(revision));
@@ -66,7 +60,7 @@ impl Controller {
             return;
         }
 
-        let outcome = self.accept_command(now, name, timing, &duplicates);
+        let outcome = self.accept_command(now, name, timing);
         let Some(device) = self.device_or_missing(now, name) else { return };
         device.mark_received(revision);
 
@@ -74,65 +68,28 @@ impl Controller {
         if let Outcome::Failed(error) = &outcome {
             log::warn!("device {name}: command rejected: {error}");
         }
-        for duplicate in duplicates {
-            device.record_outcome(duplicate, outcome.clone());
-        }
         device.record_outcome(revision, outcome);
     }
 
-    /// Ends a pending claim if `set` has changed. There are three cases:
-    ///
-    /// - The claim has succeeded. The command starts, unless it is too old and would switch the
-    ///   output on.
-    /// - A client has overwritten it with the same plain level, or with another valid number. This
-    ///   returns the revisions of the overwritten commands, which share the new command's result.
-    /// - Anything else has overwritten it, so the command fails.
-    fn resolve_claim(
-        &mut self,
-        now: Duration,
-        name: &str,
-        timing: Timing,
-    ) -> Option<Vec<Revision>> {
+    /// Ends a pending claim if `set` has changed. If the claim has succeeded, the command starts,
+    /// unless it is too old and would switch the output on. Otherwise a client has overwritten it.
+    fn resolve_claim(&mut self, now: Duration, name: &str, timing: Timing) {
         let keys = self.keys.device(name);
-        let claim = self.devices.get_mut(name)?.take_ended_claim(keys)?;
-
-        let PendingClaim { revision, command, cause, received_at, duplicates, is_overtaken } =
-            claim;
-        let mut revisions = duplicates;
-        revisions.push(revision);
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let Some(claim) = device.take_ended_claim(keys) else { return };
+        let PendingClaim { revision, command, cause, received_at, is_overtaken } = claim;
 
         let is_claimed = keys.saved().is_some_and(|saved| saved.claimed == Some(revision.0));
-        let is_absorbed = self.is_absorbed(name, command);
-        if !is_claimed && is_absorbed && revisions.len() <= DUPLICATES_MAX {
-            return Some(revisions);
-        }
-
         let is_too_old =
             timing == Timing::Late || is_overtaken || now > received_at + MAX_EVENT_AGE;
-        for revision in revisions {
-            let outcome = if is_claimed {
-                self.start_claimed(now, name, command, cause.clone(), revision, is_too_old)
-            } else {
-                Some(Outcome::Failed(Failure::Replaced))
-            };
-            if let Some(outcome) = outcome {
-                self.devices.get_mut(name)?.record_outcome(revision, outcome);
-            }
-        }
-        None
-    }
+        let outcome = if is_claimed {
+            self.start_claimed(now, name, command, cause, revision, is_too_old)
+        } else {
+            Some(Outcome::Failed(Failure::Replaced))
+        };
 
-    /// Tells whether the new command in `set` has the same result with or without the command that
-    /// it has overwritten.
-    fn is_absorbed(&self, name: &str, overwritten: Claimed) -> bool {
-        let keys = self.keys.device(name);
-        match overwritten {
-            _ if !keys.has_new_command() => false,
-            Claimed::Action(action @ Action::Level(_)) => keys.action() == Some(action),
-            Claimed::Number(_) => {
-                self.devices[name].number().is_some_and(|it| it.interpret(keys).is_ok())
-            }
-            Claimed::Action(_) | Claimed::Toggle(_) => false,
+        if let Some(outcome) = outcome {
+            self.devices[name].record_outcome(revision, outcome);
         }
     }
 
@@ -171,13 +128,7 @@ impl Controller {
     }
 
     /// Like `accept_command`, for a virtual number.
-    fn accept_number(
-        &mut self,
-        now: Duration,
-        name: &str,
-        timing: Timing,
-        duplicates: &[Revision],
-    ) -> Option<Outcome> {
+    fn accept_number(&mut self, now: Duration, name: &str, timing: Timing) -> Option<Outcome> {
         let keys = self.keys.device(name);
         let device = self.devices.get_mut(name)?;
         let value = match device.number()?.interpret(keys) {
@@ -200,25 +151,18 @@ impl Controller {
             command: Claimed::Number(value),
             cause: Cause::Command(client, Some(revision)),
             received_at: now,
-            duplicates: duplicates.to_vec(),
             is_overtaken: device.has_unpublished_command(keys),
         });
         None
     }
 
     /// Starts or claims the new command in `set`. Returns its outcome, if that is known already.
-    fn accept_command(
-        &mut self,
-        now: Duration,
-        name: &str,
-        timing: Timing,
-        duplicates: &[Revision],
-    ) -> Option<Outcome> {
+    fn accept_command(&mut self, now: Duration, name: &str, timing: Timing) -> Option<Outcome> {
         if let Err(error) = self.check_has_no_topic(name) {
             return Some(Outcome::Failed(error.into()));
         }
         if self.devices.get(name).is_some_and(|device| device.number().is_some()) {
-            return self.accept_number(now, name, timing, duplicates);
+            return self.accept_number(now, name, timing);
         }
 
         let parsed = match self.keys.device(name).command().cloned()? {
@@ -243,7 +187,7 @@ impl Controller {
             Err(error) => return Some(Outcome::Failed(error.into())),
         };
 
-        match self.start_or_claim(now, name, action, timing, duplicates) {
+        match self.start_or_claim(now, name, action, timing) {
             Ok(()) => None,
             Err(failure) => Some(Outcome::Failed(failure)),
         }
@@ -279,7 +223,7 @@ impl Controller {
 
     /// Tells whether this command could end the output's `off for` or `off keep` early. A plain
     /// "off" prolongs an `off for` after which the output would return.
-    fn ends_lasting_off(&self, name: &str, action: Action) -> bool {
+    pub(super) fn ends_lasting_off(&self, name: &str, action: Action) -> bool {
         let Some(output) = self.devices.output(name) else { return false };
         match action {
             Action::Keep(Level::OFF) => false,
@@ -295,7 +239,6 @@ impl Controller {
         name: &str,
         action: Action,
         timing: Timing,
-        duplicates: &[Revision],
     ) -> Result<(), Failure> {
         self.check_allowed(now, name, action)?;
 
@@ -312,18 +255,13 @@ impl Controller {
         let needs_claim = is_toggle || !is_repeatable || keys.is_leased();
 
         if !needs_claim || self.config.bugs.has(DeviceBug::ActsWithoutClaim) {
-            for &revision in duplicates.iter().chain([&revision]) {
-                let waiter = Some(Waiter::Remote(revision));
-                self.start_command(now, name, action, cause.clone(), waiter, timing)?;
-            }
+            self.start_command(now, name, action, cause, Some(Waiter::Remote(revision)), timing)?;
         } else if let Some(device) = self.devices.get_mut(name) {
-            let duplicates = duplicates.to_vec();
             device.claim(PendingClaim {
                 revision,
                 command: if is_toggle { Claimed::Toggle(action) } else { Claimed::Action(action) },
                 cause,
                 received_at: now,
-                duplicates,
                 is_overtaken: device.has_unpublished_command(keys),
             });
         }

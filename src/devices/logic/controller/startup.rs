@@ -220,7 +220,7 @@ impl Controller {
     /// remote inputs are unknown to outputs that do not wait for the cluster.
     fn observe_at_startup(&mut self) {
         for name in self.devices.names() {
-            let Some(output) = self.devices.output_mut(&name) else {
+            let Some(output) = self.devices.output(&name) else {
                 continue;
             };
 
@@ -228,7 +228,13 @@ impl Controller {
                 let remote = output.inputs().filter(|input| input.board != self.config.board);
                 let wires: Vec<KeyPart> = remote.cloned().map(KeyPart::Wire).collect();
                 for part in &wires {
-                    output.observe(Duration::ZERO, part, None, Timing::Late, &self.readings);
+                    self.devices[&name].observe(
+                        Duration::ZERO,
+                        part,
+                        None,
+                        Timing::Late,
+                        &self.readings,
+                    );
                 }
             }
             self.observe_local(Duration::ZERO, &name, Timing::Late);

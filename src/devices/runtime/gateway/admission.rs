@@ -10,7 +10,7 @@ use solder_device_logic::{
 };
 
 use super::{CommandRequest, IfOffline};
-use crate::{CommandError, OfflineError, Rejection};
+use crate::{CommandError, Rejection};
 
 /// `is_member` says whether a member of the cluster has the name of the device's board.
 pub(super) fn check(
@@ -22,14 +22,6 @@ pub(super) fn check(
     let board = &device.board;
     if !is_member && !registry.boards().any(|(name, _)| name == board) {
         return Err(Rejection::NoSuchBoard { board: board.clone() }.into());
-    }
-    if request.if_offline == IfOffline::Fail && is_offline(registry, device) {
-        return Err(OfflineError::NotSent { board: board.clone() }.into());
-    }
-
-    // The write checks the ticket too, but a write that fails still costs a WAL block.
-    if request.ticket.is_some_and(|ticket| registry.command_revision(device) > ticket.revision) {
-        return Err(Rejection::Overtaken.into());
     }
 
     if request.if_offline == IfOffline::Wait && is_pulse(registry, device, request.command) {

@@ -1,4 +1,5 @@
-//! Writes one command to a device's keys, and waits for its board to respond.
+//! Writes one command to a device's keys, and waits for its board to respond. `stored` says which
+//! commands go this way.
 //!
 //! For example, the client `phone` switches on `hall/lamp`:
 //!
@@ -18,7 +19,7 @@ use solder_base::types::txn::{if_unchanged, put};
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
 use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_device_logic::{
-    Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
+    Command, DeviceRegistry, KeyPart, Level, Outcome, Report, StoredCommand,
 };
 use solder_event_loop::WatchStream;
 use solder_member::into_events;
@@ -27,18 +28,11 @@ use super::withdraw::{withdraw_command, withdraw_press, withdraw_unconfirmed};
 use super::{CommandRequest, CommandResult, Gateway, IfOffline, Ticket};
 use crate::{CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty};
 
-/// If its server dies, a command expires after between half of this time and all of it.
+/// If its server dies, a command expires after this time.
 const LEASE_TTL: Duration = Duration::from_secs(20);
 
 /// Each command that is given on the device's own board in the meantime can cost one retry.
 const LATE_RETRIES_MAX: usize = 3;
-
-/// The lease that this server's recent commands share.
-#[derive(Clone, Copy)]
-pub(crate) struct CommandLease {
-    id: LeaseId,
-    granted_at: Instant,
-}
 
 /// A command that is about to be written to the keys of another board's device.
 #[derive(Clone, Copy)]
@@ -95,25 +89,11 @@ impl<'a> OutgoingCommand<'a> {
         payload: Payload,
         delivery: Delivery,
     ) -> Self {
-        let CommandRequest { device, command, if_offline, .. } = request;
+        let CommandRequest { device, command, .. } = request;
         let follows = (*command == Command::Toggle).then(|| registry.command_revision(device));
-
-        let may_be_late =
-            *if_offline == IfOffline::Wait || command.makes_safe(registry.safe_level(device));
-        let expires_at = if may_be_late { None } else { Some(request.expires_at()) };
+        let expires_at = request.deadline(registry);
         let ticket = request.ticket.filter(|_| matches!(payload, Payload::Set(_)));
         OutgoingCommand { request, payload, delivery, follows, ticket, expires_at }
-    }
-
-    /// Checks that the command is still wanted, because each step before its write can stall.
-    fn check_still_valid(&self) -> Result<(), Rejection> {
-        if self.request.is_replaced.get() {
-            return Err(Failure::Replaced.into());
-        }
-        if self.expires_at.is_some_and(|at| Instant::now() >= at) {
-            return Err(Rejection::Late);
-        }
-        Ok(())
     }
 
     /// A claimed command gets an outcome. The result of any other is inferred from the reported
@@ -230,11 +210,13 @@ impl Gateway<'_> {
         outgoing: &OutgoingCommand<'_>,
     ) -> Result<Revision, CommandError> {
         let lease = match outgoing.delivery {
-            Delivery::Claimed | Delivery::Leased => self.shared_lease().await?,
+            Delivery::Claimed | Delivery::Leased => {
+                self.cluster().ensure_lease(None, LEASE_TTL).await?
+            }
             Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_) => LeaseId::NONE,
         };
 
-        outgoing.check_still_valid()?;
+        outgoing.request.check_still_wanted(outgoing.expires_at)?;
 
         let txn = outgoing.txn(lease);
         let write = async {
@@ -261,26 +243,8 @@ impl Gateway<'_> {
                 }
                 Err(Uncertainty::UnconfirmedWrite(error).into())
             }
-            Err(error) => {
-                // The lease may be the cause, so the next command gets a new lease.
-                self.view.0.command_lease.set(None);
-                Err(error.into())
-            }
+            Err(error) => Err(error.into()),
         }
-    }
-
-    /// Commands that follow each other share a lease, because granting one is a write on every
-    /// board.
-    async fn shared_lease(&self) -> Result<LeaseId, Error> {
-        if let Some(lease) = self.view.0.command_lease.get()
-            && lease.granted_at.elapsed() < LEASE_TTL / 2
-        {
-            return Ok(lease.id);
-        }
-
-        let id = self.cluster().ensure_lease(None, LEASE_TTL).await?;
-        self.view.0.command_lease.set(Some(CommandLease { id, granted_at: Instant::now() }));
-        Ok(id)
     }
 }
 

@@ -2,20 +2,22 @@
 //!
 //! ```text
 //!   CLI, HTTP, web UI --.               .--> this board: the agent, without the store
-//!   MQTT ---------------+--> Gateway ---+
-//!   pigpio -------------'               '--> another board: `admission`, `delivery`, `withdraw`
+//!   MQTT ---------------+--> Gateway ---+--> another board: `caller` --> its `callee` --> its agent
+//!   pigpio -------------'               '--> the key `set`: `stored`, `delivery`, `withdraw`
 //! ```
 //!
-//! The gateway only chooses the route. The device's board decides what a command does.
-//! `solder_device_logic::remote` explains the protocol between the two boards, and `ticket` how a
-//! delayed command is kept from undoing a later one.
+//! The gateway only chooses the route. The device's board decides what a command does, and in which
+//! order. `ticket` explains how it recognizes a delayed command.
 //!
-//! A [reserve](solder_device_logic::reserves) lets a command put an output at its safe level
-//! even if the store is full.
+//! A command for another board needs a quorum, so that it follows every write that was
+//! acknowledged before it. But a call writes nothing before the output has switched.
 
 mod admission;
+mod callee;
+mod caller;
 mod delivery;
 mod request;
+mod stored;
 mod ticket;
 mod withdraw;
 
@@ -23,25 +25,18 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::signal::within;
-use solder_base::types::{AlarmKind, Backoff, Error, LeaseId, ReservePurpose};
-use solder_device_logic::{
-    Command, DeviceName, DeviceRegistry, Failure, Level, StoredCommand, UNKNOWN,
-};
+use solder_base::types::{AlarmKind, Error, LeaseId, ReservePurpose};
+use solder_device_logic::{Command, DeviceName, DeviceRegistry, Failure, StoredCommand};
 use solder_member::Cluster;
 
-pub(super) use self::delivery::CommandLease;
-use self::delivery::{Delivery, OutgoingCommand, Payload};
+pub(super) use self::callee::Calls;
 pub use self::request::{CommandRequest, CommandSender, IfOffline};
 pub use self::ticket::Ticket;
-pub(super) use self::ticket::TicketIssuer;
 use self::withdraw::withdraw_unconfirmed;
 pub(super) use self::withdraw::{Previous, restore_previous};
-use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
-use super::handle::LocalCommand;
+use super::command_result::{CommandError, CommandReply, OfflineError, Rejection};
+use super::handle::{AgentHandle, CommandTimes, LocalCommand};
 use super::view::View;
-
-/// The pauses of a toggle that waits until the board has taken an earlier command.
-const TOGGLE_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// The disk that has stalled a write may stall a read too, and the withdrawal must not wait for it.
 const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -68,38 +63,64 @@ impl Gateway<'_> {
         if request.is_replaced.get() {
             return Err(Rejection::Device(Failure::Replaced).into());
         }
-        // Only the store can tell whether the ticket of another process is still good.
-        let has_foreign_ticket = request.ticket.is_some_and(|ticket| ticket.issued_at.is_none());
-        let is_local = request.device.board == self.cluster().name() && !has_foreign_ticket;
-        let agent = match self.view.agent() {
-            Some(agent) if is_local => agent,
-            _ => return self.send_in_turn(request).await,
-        };
+        if request.ticket.is_some_and(|ticket| ticket.issued_at.is_none()) {
+            return Err(Rejection::Overtaken.into());
+        }
+        let agent = self.view.agent().filter(|_| request.device.board == self.cluster().name());
 
-        match request.command {
-            Command::Action(action) => agent.execute(request, LocalCommand::Action(action)).await,
-            Command::Toggle => agent.execute(request, LocalCommand::Toggle).await,
-            Command::Number(value) => agent.execute(request, LocalCommand::Number(value)).await,
-            Command::Press(duration) => {
-                agent.execute(request, LocalCommand::Press(true)).await?;
+        let (local, stored) = match (request.command, agent) {
+            (Command::Action(it), _) => (LocalCommand::Action(it), StoredCommand::Action(it)),
+            (Command::Toggle, _) => (LocalCommand::Toggle, StoredCommand::Toggle),
+            (Command::Number(it), _) => (LocalCommand::Number(it), StoredCommand::Number(it)),
+            (Command::Press(duration), Some(agent)) => {
+                execute_here(agent, request, LocalCommand::Press(true)).await?;
                 Timer::after(duration).await;
-                agent.execute(request, LocalCommand::Press(false)).await
+                return execute_here(agent, request, LocalCommand::Press(false)).await;
             }
-            // After a restart, the board reads a free line's direction from `set`. So `Input`
-            // always goes through the cluster.
-            Command::Input(_) => self.send_in_turn(request).await,
+            (Command::Press(_) | Command::Input(_), _) => {
+                return Box::pin(self.send_in_turn(request)).await;
+            }
+        };
+        match agent {
+            Some(agent) => execute_here(agent, request, local).await,
+            None => Box::pin(self.execute_elsewhere(request, stored)).await,
         }
     }
 
-    pub fn issue_ticket(&self) -> String {
-        self.view.0.tickets.issue(self.cluster().revision())
+    /// Calls the device's board. Uses the key `set` if that board is offline or takes no calls.
+    async fn execute_elsewhere(
+        &self,
+        request: &CommandRequest,
+        command: StoredCommand,
+    ) -> CommandResult {
+        let started = Instant::now();
+        let registry = self.read_current(&request.device).await?;
+        let has_alarm = self.cluster().alarm().is_some();
+
+        // During an alarm, a board that cannot publish its devices seems offline.
+        let is_offline = admission::is_offline(&registry, &request.device);
+        if is_offline && (!has_alarm || request.if_offline == IfOffline::Wait) {
+            return self.send_in_turn(request).await;
+        }
+
+        admission::check(&registry, request, self.is_member(&request.device.board))?;
+        if has_alarm
+            && admission::safe_action(&registry, &request.device, request.command).is_none()
+        {
+            // Other boards might never learn that the output is on.
+            self.check_no_alarm()?;
+        }
+
+        match self.call(&registry, request, command, started).await {
+            Some(Err(CommandError::Offline(_))) if request.if_offline == IfOffline::Wait => {
+                self.queue(&registry, request, command, request.ticket).await
+            }
+            Some(result) => result,
+            None => self.send_in_turn(request).await,
+        }
     }
 
-    pub fn parse_ticket(&self, text: &str) -> Option<Ticket> {
-        self.view.0.tickets.parse(text)
-    }
-
-    /// Checks that a command for another board could be sent now, without sending it.
+    /// Checks that a command could be written to the key `set` now, without writing it.
     pub async fn check(&self, request: &CommandRequest) -> Result<(), CommandError> {
         let registry = self.read_current(&request.device).await?;
         self.admit(&registry, request)
@@ -175,124 +196,51 @@ impl Gateway<'_> {
         self.view.read_device(device).await
     }
 
+    /// Checks that a command may be written to the key `set`.
     fn admit(
         &self,
         registry: &DeviceRegistry,
         request: &CommandRequest,
     ) -> Result<(), CommandError> {
-        match self.cluster().alarm() {
-            Some(AlarmKind::NoSpace) => return Err(Error::NoSpace.into()),
-            Some(AlarmKind::Corrupt) => return Err(Error::Corrupt.into()),
-            None => {}
-        }
-
-        let members = self.cluster().named_members();
-        let is_member = members.values().any(|name| *name == request.device.board);
-        admission::check(registry, request, is_member)
-    }
-
-    /// Sends a command through the store. The key `set` holds only one command. Most commands
-    /// replace a command that still waits there, but a toggle depends on it, and so waits its turn.
-    async fn send_in_turn(&self, request: &CommandRequest) -> CommandResult {
-        let mut backoff = TOGGLE_RETRY;
-        loop {
-            let registry = self.read_current(&request.device).await?;
-            let mut result = self.send_within_quota(&registry, request).await;
-            if matches!(result, Err(CommandError::Cluster(Error::NoSpace))) {
-                result = self.send_from_reserve(&registry, request).await;
-            }
-
-            let is_busy = matches!(result, Err(CommandError::Rejected(Rejection::Busy)));
-            if !is_busy || Instant::now() >= request.expires_at() {
-                return result;
-            }
-            Timer::after(backoff.next_pause()).await;
-        }
-    }
-
-    /// Sends a command without using a reserve. With `IfOffline::Wait`, a command for a board that
-    /// is offline or does not respond is left in `set`.
-    async fn send_within_quota(
-        &self,
-        registry: &DeviceRegistry,
-        request: &CommandRequest,
-    ) -> CommandResult {
-        self.admit(registry, request)?;
-
         let device = &request.device;
-        let stored = match request.command {
-            Command::Press(duration) => return self.send_press(registry, request, duration).await,
-            Command::Action(action) => StoredCommand::Action(action),
-            Command::Toggle => admission::stored_toggle(registry, request)?,
-            Command::Input(bias) => StoredCommand::Input(bias),
-            Command::Number(value) => StoredCommand::Number(value),
-        };
-
-        let mut ticket = request.ticket;
-        if !admission::is_offline(registry, device) {
-            let delivery = Delivery::choose(request);
-            let outgoing = OutgoingCommand::new(registry, request, Payload::Set(stored), delivery);
-            match self.send(outgoing).await {
-                // The withdrawal has changed `set`, so the ticket is no longer good.
-                Err(CommandError::Offline(_)) if request.if_offline == IfOffline::Wait => {
-                    ticket = None;
-                }
-                result => return result,
-            }
+        self.check_no_alarm()?;
+        admission::check(registry, request, self.is_member(&device.board))?;
+        if request.if_offline == IfOffline::Fail && admission::is_offline(registry, device) {
+            return Err(OfflineError::NotSent { board: device.board.clone() }.into());
         }
 
-        // A board drops a toggle of unknown age, so a toggle waits as a level.
-        let stored = match stored {
-            StoredCommand::Toggle => {
-                StoredCommand::Action(admission::toggle_action(registry, device)?)
-            }
-            stored => stored,
-        };
-        let queued =
-            OutgoingCommand::new(registry, request, Payload::Set(stored), Delivery::Queued);
-        self.write_command(&OutgoingCommand { follows: None, ticket, ..queued }).await?;
-        Ok(CommandReply::waiting(stored, device.board.clone()))
-    }
-
-    /// Sends a command although the store is full. Fails unless it is for the safe level.
-    async fn send_from_reserve(
-        &self,
-        registry: &DeviceRegistry,
-        request: &CommandRequest,
-    ) -> CommandResult {
-        let (action, purpose) = admission::safe_action(registry, &request.device, request.command)
-            .ok_or(Error::NoSpace)?;
-        let payload = Payload::Set(StoredCommand::Action(action));
-        let outgoing =
-            OutgoingCommand::new(registry, request, payload, Delivery::Reserved(purpose));
-        let mut reply = self.send(outgoing).await?;
-
-        // A full store grants no leases. A board that has no lease for its reports confirms the
-        // command, but does not publish the output's state.
-        if let ReplyState::Reported(state) = &mut reply.state
-            && state == UNKNOWN
-        {
-            *state = action.level().to_string();
+        // The write checks the ticket too, but a write that fails still costs a WAL block.
+        let revision = registry.command_revision(device);
+        if request.ticket.is_some_and(|ticket| revision > ticket.revision) {
+            return Err(Rejection::Overtaken.into());
         }
-        Ok(reply)
+        Ok(())
     }
 
-    /// Presses a simulated input of another board, and releases it after `duration`.
-    async fn send_press(
-        &self,
-        registry: &DeviceRegistry,
-        request: &CommandRequest,
-        duration: Duration,
-    ) -> CommandResult {
-        let press =
-            OutgoingCommand::new(registry, request, Payload::Press(Level::ON), Delivery::Leased);
-        self.send(press).await?;
-        Timer::after(duration).await;
-
-        // The press has taken effect. Report any failure of the release as an unknown outcome,
-        // because a client would repeat the whole press after an error of the cluster.
-        let release =
-            OutgoingCommand { payload: Payload::Press(Level::OFF), expires_at: None, ..press };
-        self.send(release).await.map_err(|_| Uncertainty::UnconfirmedRelease.into())
+    fn check_no_alarm(&self) -> Result<(), Error> {
+        match self.cluster().alarm() {
+            Some(AlarmKind::NoSpace) => Err(Error::NoSpace),
+            Some(AlarmKind::Corrupt) => Err(Error::Corrupt),
+            None => Ok(()),
+        }
     }
+
+    fn is_member(&self, board: &str) -> bool {
+        self.cluster().named_members().values().any(|name| name == board)
+    }
+}
+
+/// Executes one step of a command for a device of this board.
+async fn execute_here(
+    agent: &AgentHandle,
+    request: &CommandRequest,
+    command: LocalCommand,
+) -> CommandResult {
+    let issued_at = request.ticket.and_then(|ticket| ticket.issued_at);
+    let times = CommandTimes {
+        given_at: issued_at.unwrap_or_else(Instant::now),
+        has_ticket: issued_at.is_some(),
+        expires_at: request.expires_at(),
+    };
+    agent.execute(request.device.name.clone(), command, request.sender.clone(), times).await
 }

@@ -1,13 +1,15 @@
 //! A command as an interface hands it to the gateway, and how long it stays valid.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use solder_device_logic::{Command, DeviceName};
+use solder_device_logic::{Command, DeviceName, DeviceRegistry, Failure};
 
 use super::Ticket;
+use crate::Rejection;
 
-/// A command that has not reached the store or the agent after this time is dropped, because
+/// A command that has not reached its board after this time is dropped, because
 /// switching so late would surprise people.
 const COMMAND_AGE_MAX: Duration = Duration::from_secs(10);
 
@@ -20,6 +22,7 @@ pub enum IfOffline {
     Wait,
 }
 
+#[derive(Clone)]
 pub struct CommandRequest {
     pub device: DeviceName,
     pub command: Command,
@@ -32,7 +35,7 @@ pub struct CommandRequest {
     pub ticket: Option<Ticket>,
     /// Set this to keep the command from overtaking a newer one. It has no effect on a command
     /// that has already been sent.
-    pub is_replaced: Cell<bool>,
+    pub is_replaced: Rc<Cell<bool>>,
 }
 
 impl CommandRequest {
@@ -46,13 +49,32 @@ impl CommandRequest {
             given_at: Instant::now(),
             is_abandoned: false,
             ticket: None,
-            is_replaced: Cell::new(false),
+            is_replaced: Rc::default(),
         }
     }
 
     pub(crate) fn expires_at(&self) -> Instant {
-        let given_at = self.ticket.and_then(|ticket| ticket.issued_at).unwrap_or(self.given_at);
+        let issued_at = self.ticket.and_then(|ticket| ticket.issued_at);
+        let given_at = issued_at.map_or(self.given_at, |at| at.min(self.given_at));
         if self.is_abandoned { given_at } else { given_at + COMMAND_AGE_MAX }
+    }
+
+    /// When a command for another board expires. `None`: it may arrive late.
+    pub(super) fn deadline(&self, registry: &DeviceRegistry) -> Option<Instant> {
+        let may_be_late = self.if_offline == IfOffline::Wait
+            || self.command.makes_safe(registry.safe_level(&self.device));
+        (!may_be_late).then(|| self.expires_at())
+    }
+
+    /// Call this just before the command is sent, because each earlier step can stall.
+    pub(super) fn check_still_wanted(&self, deadline: Option<Instant>) -> Result<(), Rejection> {
+        if self.is_replaced.get() {
+            return Err(Failure::Replaced.into());
+        }
+        if deadline.is_some_and(|at| Instant::now() >= at) {
+            return Err(Rejection::Late);
+        }
+        Ok(())
     }
 }
 

@@ -2,30 +2,32 @@
 //!
 //! A command can be delayed anywhere: in the network, in a proxy, or in a frozen board. No timeout
 //! rules that out. So a client first asks for a *ticket*, which names the present moment, and sends
-//! its command with it. If the device has had a command since, this command is *overtaken*, and is
-//! rejected. A client that still waits then starts again. Any command that a client gives after
-//! giving up comes after the ticket.
-//!
-//! - For a device of this board, the agent compares the ticket's time with that of the device's
-//!   last command. Both come from one monotonic clock.
-//! - For any other device, the write requires that `set` and `saved` have not changed since the
-//!   ticket's revision. A command that was given on the device's own board changes `saved`. Until
-//!   that write is committed, that board itself drops what is written to `set`.
+//! its command with it. The device's board compares that moment with the device's last command, and
+//! may reject the command as *overtaken*. A client that still waits then starts again. Any command
+//! that a client gives after giving up comes after the ticket.
 //!
 //! ```text
-//!   REVISION.PROCESS.MICROSECONDS        1207.9f3c51a07e22d4b8.86400123456
+//!   REVISION.MEMBER.TIME        1207.9f3c51a07e22d4b8.4611686104827511360
 //! ```
+//!
+//! The time is on the clock of the member's process. Behind a load balancer, another board may
+//! receive the ticket, and asks that member for its clock. The revision is for a command that goes
+//! through the keys. Its write requires that `set` and `saved` have not changed since.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use solder_base::types::{Compare, CompareResult, CompareValue, KeyRange, Revision};
+use solder_base::types::{Compare, CompareResult, CompareValue, KeyRange, NodeId, Revision};
+use solder_device_logic::call::ClockTime;
 use solder_device_logic::{DeviceName, KeyPart};
+
+use super::Gateway;
 
 /// A moment at which a client still wanted to give its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub(super) revision: Revision,
-    /// `None` if another process has issued the ticket, as can happen behind a load balancer.
+    /// The earliest time at which it may have been issued. `None`: the ticket is void, because its
+    /// board has restarted or does not respond.
     pub(crate) issued_at: Option<Instant>,
 }
 
@@ -40,30 +42,41 @@ impl Ticket {
     }
 }
 
-/// Writes and reads the tickets of this process. It stores none.
-pub(crate) struct TicketIssuer {
-    process: u64,
-    started_at: Instant,
+impl Gateway<'_> {
+    /// Returns the text of a new ticket. The board stores nothing.
+    pub fn issue_ticket(&self) -> String {
+        let Revision(revision) = self.cluster().revision();
+        let NodeId(member) = self.cluster().id();
+        let ClockTime(time) = self.view.0.calls.clock().now();
+        format!("{revision}.{member:x}.{time}")
+    }
+
+    /// Returns a ticket for a command that was given in this process, at this time.
+    pub(crate) fn ticket_at(&self, issued_at: Instant) -> Ticket {
+        Ticket { revision: self.cluster().revision(), issued_at: Some(issued_at) }
+    }
+
+    /// Reads the ticket of any board. Returns `None` if the text is malformed.
+    pub async fn read_ticket(&self, text: &str) -> Option<Ticket> {
+        let (revision, issuer, time) = parse(text)?;
+
+        let asked_at = Instant::now();
+        let clock = if issuer == self.cluster().id() {
+            Some(self.view.0.calls.clock())
+        } else {
+            Box::pin(self.read_clock(issuer, self.cluster().call_timeouts().query)).await.ok()
+        };
+        let age = clock.and_then(|clock| clock.age_of(time));
+        Some(Ticket { revision, issued_at: age.and_then(|age| asked_at.checked_sub(age)) })
+    }
 }
 
-impl TicketIssuer {
-    pub(crate) fn new() -> TicketIssuer {
-        TicketIssuer { process: fastrand::u64(..), started_at: Instant::now() }
-    }
-
-    pub(super) fn issue(&self, Revision(revision): Revision) -> String {
-        format!("{revision}.{:x}.{}", self.process, self.started_at.elapsed().as_micros())
-    }
-
-    pub(super) fn parse(&self, text: &str) -> Option<Ticket> {
-        let mut fields = text.trim().splitn(3, '.');
-        let revision = Revision(fields.next()?.parse().ok()?);
-        let process = u64::from_str_radix(fields.next()?, 16).ok()?;
-        let uptime = Duration::from_micros(fields.next()?.parse().ok()?);
-
-        let is_own = process == self.process && uptime <= self.started_at.elapsed();
-        Some(Ticket { revision, issued_at: is_own.then(|| self.started_at + uptime) })
-    }
+fn parse(text: &str) -> Option<(Revision, NodeId, ClockTime)> {
+    let mut fields = text.trim().splitn(3, '.');
+    let revision = Revision(fields.next()?.parse().ok()?);
+    let issuer = NodeId(u64::from_str_radix(fields.next()?, 16).ok()?);
+    let time = ClockTime(fields.next()?.parse().ok()?);
+    Some((revision, issuer, time))
 }
 
 #[cfg(test)]
@@ -71,18 +84,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_issuer_knows_the_time_of_a_ticket() {
-        let issuer = TicketIssuer::new();
-        let text = issuer.issue(Revision(7));
-
-        assert!(issuer.parse(&text).unwrap().issued_at.is_some_and(|at| at <= Instant::now()));
-        let foreign = Ticket { revision: Revision(7), issued_at: None };
-        assert_eq!(TicketIssuer::new().parse(&text), Some(foreign));
-
-        let future = format!("7.{:x}.{}", issuer.process, u64::MAX);
-        assert_eq!(issuer.parse(&future), Some(foreign));
+    fn rejects_malformed_tickets() {
+        assert_eq!(parse("7.1f.9\n"), Some((Revision(7), NodeId(31), ClockTime(9))));
         for malformed in ["", "7", "7.1", "7.g.1", "7.1.1.1", "7.1.-1"] {
-            assert_eq!(issuer.parse(malformed), None, "{malformed}");
+            assert_eq!(parse(malformed), None, "{malformed}");
         }
     }
 }

@@ -260,7 +260,7 @@ impl HistoryRecorder {
     }
 
     /// This runs on the agent, so that concurrent callers cannot record reports out of order.
-    fn observe_changes(&self, agent: &DeviceAgent, now: Duration) {
+    pub(super) fn observe_changes(&self, agent: &DeviceAgent, now: Duration) {
         let phase = if agent.is_stopping() { Phase::Stopping } else { Phase::Running };
         let mut cursor = self.0.cursor.get();
         let reports = agent.controller.changed_reports(now, &mut cursor);

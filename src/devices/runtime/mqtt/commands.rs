@@ -6,9 +6,10 @@
 //!
 //! The commands for one device keep their order. A command replaces the earlier commands that have
 //! not been sent yet. But it first lets a safe command finish, and a toggle lets them all finish.
+//! Every command that is not safe has a ticket, so that it cannot undo a later one on its way.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt as _;
 use smol::channel::{Receiver, bounded};
@@ -17,8 +18,8 @@ use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
 use solder_device_logic::{DeviceName, DeviceRegistry, DeviceState, StoredCommand};
 
-use super::session::IncomingMessage;
-use crate::{Command, CommandRequest, CommandSender, View};
+use super::session::{IncomingMessage, PROBE_INTERVAL};
+use crate::{Command, CommandError, CommandRequest, CommandSender, Gateway, Rejection, View};
 
 /// The maximum number of unfinished commands that are not safe.
 const UNFINISHED_MAX: usize = 256;
@@ -32,6 +33,13 @@ const SAFE_PER_OUTPUT_MAX: usize = 4;
 /// A command that may be older than this when it arrives is dropped. It includes the two seconds
 /// between pings.
 const ARRIVAL_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// The connection has stalled if a message may be older than this when it arrives.
+const STALL_MIN: Duration = PROBE_INTERVAL.saturating_add(Duration::from_millis(500));
+
+/// How long a command that has crossed other commands is sent again. One that has taken longer
+/// may undo what a person has done since.
+const OVERTAKEN_RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// How long a command waits for earlier commands for its device. A program can take much longer,
 /// but has received its command by then.
@@ -51,7 +59,7 @@ pub(super) struct CommandTasks {
 
 #[derive(Clone)]
 struct QueuedCommand {
-    request: Rc<CommandRequest>,
+    request: CommandRequest,
     is_safe: bool,
     /// Closes when the command has finished.
     finished: Receiver<()>,
@@ -118,19 +126,26 @@ impl CommandTasks {
             }
         }
 
-        let request = Rc::new(request);
+        let has_stalled = request.given_at.elapsed() > STALL_MIN;
         let (running, finished) = bounded(1);
         let queued = QueuedCommand { request: request.clone(), is_safe, finished };
 
         let view = self.view.clone();
         let permits = self.permits.clone();
         let executing = async move {
-            if is_safe {
-                execute(&view, &request).await;
+            let result = if is_safe {
+                // Boxed, so that a command needs little memory while it waits.
+                Box::pin(view.gateway().execute(&request)).await.map(drop)
             } else {
                 wait_for_earlier(awaited, &request).await;
                 let _permit = permits.acquire().await;
-                execute(&view, &request).await;
+                Box::pin(execute_with_ticket(view.gateway(), &request, has_stalled)).await
+            };
+
+            if let Err(error) = result
+                && !request.is_replaced.get()
+            {
+                log::warn!("an MQTT command for {} failed: {error}", request.device);
             }
             drop(running);
         };
@@ -187,13 +202,21 @@ async fn wait_for_earlier(earlier: Vec<QueuedCommand>, request: &CommandRequest)
     }
 }
 
-/// The gateway drops a command that has waited too long.
-async fn execute(view: &View, request: &CommandRequest) {
-    // Boxed, so that a command needs little memory while it waits.
-    match Box::pin(view.gateway().execute(request)).await {
-        Err(error) if !request.is_replaced.get() => {
-            log::warn!("an MQTT command for {} failed: {error}", request.device);
+/// After a stall, the ticket dates from the stall's beginning, and there is no second attempt.
+async fn execute_with_ticket(
+    gateway: Gateway<'_>,
+    request: &CommandRequest,
+    has_stalled: bool,
+) -> Result<(), CommandError> {
+    let started = Instant::now();
+    loop {
+        let issued_at = if has_stalled { request.given_at } else { Instant::now() };
+        let ticket = Some(gateway.ticket_at(issued_at));
+        let result = gateway.execute(&CommandRequest { ticket, ..request.clone() }).await;
+
+        let is_overtaken = matches!(result, Err(CommandError::Rejected(Rejection::Overtaken)));
+        if !is_overtaken || has_stalled || started.elapsed() >= OVERTAKEN_RETRY_TIME {
+            return result.map(drop);
         }
-        _ => {}
     }
 }

@@ -15,7 +15,7 @@ use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::logging::RateLimit;
-use solder_base::signal::Signal;
+use solder_base::signal::{Signal, within};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_device_logic::{
     Action, BoardList, DEVICES, DeviceName, DeviceRegistry, DeviceState, Health, KeyPart, Level,
@@ -303,6 +303,9 @@ impl RemoteBoard {
             return Err(error);
         }
 
+        // The other board may have received its own report before this board has.
+        let cluster = self.view.cluster();
+        within(cluster.call_timeouts().quorum, cluster.read_barrier()).await;
         self.read_report(&request.device).await;
         Ok(())
     }

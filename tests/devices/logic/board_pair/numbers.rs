@@ -115,7 +115,7 @@ fn only_a_set_point_waits_for_an_offline_board() {
 }
 
 #[test]
-fn concurrent_values_from_other_boards_all_succeed() {
+fn the_last_of_several_values_in_the_key_succeeds() {
     let mut pair = setup();
     let lease = pair.store.grant_or_renew_lease(pair.now, None, secs(60)).unwrap();
     for value in ["21", "22", "23"] {
@@ -125,7 +125,7 @@ fn concurrent_values_from_other_boards_all_succeed() {
 
     let report = pair.report("hall/target");
     assert_eq!(report.state, "23");
-    assert_eq!(Vec::from_iter(report.outcomes.into_values()), vec![Outcome::Done; 3]);
+    assert_eq!(Vec::from_iter(report.outcomes.into_values()), [Outcome::Done]);
 }
 
 /// The heater has its own thermometer, so it needs only the set point from the hall. That is 20.

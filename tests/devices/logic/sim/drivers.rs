@@ -44,6 +44,7 @@ impl World {
         self.trace(|| format!("b{board_id}/{name}: drive {level}"));
         self.check_drive_has_current_cause(board_id, name, level);
         self.check_drive(board_id, name, level);
+        self.check_order(level);
         self.compare_drive_with_model(board_id, name, level);
 
         let board = &mut self.boards[board_id];

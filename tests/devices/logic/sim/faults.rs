@@ -39,10 +39,27 @@ enum Fault {
     LostEntries,
     /// A disk stalls, so a board's writes are committed only when the fault ends.
     DelayedWrites,
+    /// Like `Partition`, and everything that clients send to the board waits until the fault ends.
+    /// Unlike those of a stopped process, its timers still run.
+    Freeze,
 }
 
 /// The faults that a board cannot see by looking for a leader.
 const PARTIAL_FAULTS: [Fault; 2] = [Fault::LostEntries, Fault::DelayedWrites];
+
+/// The faults that delay commands, or make a board forget them.
+const DELAYING_FAULTS: [Fault; 10] = [
+    Fault::PowerCut,
+    Fault::Crash,
+    Fault::CleanStop,
+    Fault::Partition,
+    Fault::Outage,
+    Fault::SlowCommits,
+    Fault::SlowDisk,
+    Fault::LostEntries,
+    Fault::DelayedWrites,
+    Fault::Freeze,
+];
 
 const COMMON_FAULTS: [Fault; 13] = [
     Fault::PowerCut,
@@ -86,6 +103,7 @@ pub(crate) struct BoardFaults {
     pub(crate) lost_entries_since: Duration,
     pub(crate) lost_entries_until: Duration,
     pub(crate) delayed_writes_until: Duration,
+    pub(crate) frozen_until: Duration,
 }
 
 impl ClusterFaults {
@@ -118,6 +136,10 @@ impl World {
         self.schedule_some_of(&PARTIAL_FAULTS, rarity);
     }
 
+    pub(crate) fn schedule_delaying_faults(&mut self, rarity: u8) {
+        self.schedule_some_of(&DELAYING_FAULTS, rarity);
+    }
+
     fn schedule_some_of(&mut self, faults: &[Fault], rarity: u8) {
         for &fault in faults {
             if one_in(&mut self.rng, rarity) {
@@ -145,6 +167,10 @@ impl World {
         if fault == Fault::LostEntries && !self.misses_entries(board_id) {
             self.boards[board_id].faults.lost_entries_since = self.now;
             self.schedule(GRACE.overdue_after, World::notify_cluster_health);
+        }
+
+        if fault == Fault::Freeze {
+            self.inject_lasting_fault(Fault::Partition, board_id, duration);
         }
 
         let end = self.now + duration;
@@ -188,6 +214,7 @@ impl World {
             Fault::HungSensor => ("hung sensors", &mut board.hung_sensor_until),
             Fault::LostEntries => ("lost entries", &mut board.lost_entries_until),
             Fault::DelayedWrites => ("delayed writes", &mut board.delayed_writes_until),
+            Fault::Freeze => ("frozen boards", &mut board.frozen_until),
             Fault::PowerCut | Fault::Crash | Fault::CleanStop => {
                 unreachable!("not a lasting fault")
             }

@@ -46,6 +46,7 @@ use self::board::SimBoard;
 use self::clients::Command;
 use self::faults::ClusterFaults;
 use self::invariants::{Invariant, Violation};
+use crate::ordering::OrderRecord;
 use crate::priorities::Observer;
 use crate::stale_data::Chain;
 use crate::store::SimStore;
@@ -88,6 +89,10 @@ pub(crate) struct World {
     pub(crate) faults: ClusterFaults,
     /// The boards have the outputs in the table of [`board`].
     pub(crate) has_random_boards: bool,
+    /// Most of the random commands for other boards are calls.
+    pub(crate) sends_calls: bool,
+    /// Only the `ordering` tests set this.
+    pub(crate) order: Option<OrderRecord>,
     /// Only the `stale_data` tests set this.
     pub(crate) chain: Option<Chain>,
 

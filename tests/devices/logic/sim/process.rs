@@ -8,12 +8,14 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
+use solder_device_logic::call::CallLog;
 use solder_device_logic::controller::{
     Config, Controller, Effect, GracePeriods, Restarts, WallClock,
 };
 use solder_device_logic::{BoardList, Calendar, DeviceBug, DeviceBugs, KeyRow, Level};
 
 use super::board::SimBoard;
+use super::clients::CallResult;
 use super::invariants::Invariant;
 use super::{BoardId, World};
 use crate::priorities::Observation;
@@ -39,6 +41,7 @@ pub(crate) enum Exit {
 
 pub(crate) struct SimProcess {
     pub(crate) controller: Controller,
+    pub(crate) calls: CallLog<CallResult>,
     pub(crate) started_at: Duration,
     /// When the controller learned that it has no quorum, or `None` if it has a quorum.
     pub(crate) no_quorum_since: Option<Duration>,
@@ -60,6 +63,7 @@ impl SimProcess {
     fn new(controller: Controller, now: Duration) -> SimProcess {
         SimProcess {
             controller,
+            calls: CallLog::default(),
             started_at: now,
             no_quorum_since: Some(now),
             has_had_quorum: false,

@@ -110,8 +110,13 @@ impl World {
             _ => Action::Level(level),
         };
         // A raw put writes the command's key, and does not wait for the outcome.
-        let delivery =
-            if one_in(&mut self.rng, 6) { Delivery::RawPut } else { Delivery::AwaitOutcome };
+        let delivery = if one_in(&mut self.rng, 6) {
+            Delivery::RawPut
+        } else if self.sends_calls {
+            pick(&mut self.rng, &[Delivery::AwaitOutcome, Delivery::Call, Delivery::Call])
+        } else {
+            Delivery::AwaitOutcome
+        };
         self.send_command(client_board, board_id, output, action, delivery);
     }
 }

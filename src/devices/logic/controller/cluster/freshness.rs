@@ -139,6 +139,11 @@ impl Freshness {
         (report, timing)
     }
 
+    /// See [`RemoteInput::changed_at`].
+    pub(crate) fn changed_at(&mut self, now: Duration, name: &DeviceName) -> Option<Duration> {
+        self.input(now, name).changed_at()
+    }
+
     /// Derives the trust in an input from its age, and passes it to rules and limits.
     fn update_trust(
         &mut self,

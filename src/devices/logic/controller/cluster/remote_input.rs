@@ -167,10 +167,16 @@ impl RemoteInput {
         self.apply_confirmation();
     }
 
+    /// The earliest time of the changes in the report, if the two clocks can be compared.
+    pub(super) fn changed_at(&self) -> Option<Duration> {
+        let (clock, times) = self.comparable_times()?;
+        clock.to_local(times.edge_ms.unwrap_or(times.state_ms))
+    }
+
     /// Tells whether the presses in the report are known to be recent.
     pub(super) fn timing(&self, now: Duration) -> Timing {
         let changed_at = match self.comparable_times() {
-            Some((clock, times)) => clock.to_local(times.edge_ms.unwrap_or(times.state_ms)),
+            Some(_) => self.changed_at(),
             None if self.is_from_later_start() => self.proven_at,
             None => self.alive_at,
         };

@@ -20,7 +20,7 @@ const INTERLOCK_PREFIX: &str = "interlock with ";
 pub(crate) enum Cause {
     /// The name of whatever switched the output before the restart, if that is known.
     Start(Option<String>),
-    /// The client's name, and the revision of `set` unless the command was given on this board.
+    /// The client's name, and the revision of `set` if the command has come from there.
     Command(String, Option<Revision>),
     Wire(DeviceName),
     /// The named rule, threshold or schedule in this key.
@@ -77,7 +77,7 @@ impl Cause {
         match self {
             Cause::Start(_) => String::new(),
             Cause::Command(_, Some(revision)) => format!("command of revision {revision}"),
-            Cause::Command(_, None) => "command on the board itself".to_owned(),
+            Cause::Command(_, None) => "command".to_owned(),
             Cause::LongestOn => "it was on for the longest time that its board allows".to_owned(),
             Cause::Rest => "it is resting".to_owned(),
             Cause::NoCatchUp => {

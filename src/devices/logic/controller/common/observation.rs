@@ -37,6 +37,8 @@ pub(crate) struct Observation {
     /// See `Report::gestures`.
     pub(crate) gestures: [u64; 3],
     pub(crate) epoch: CounterEpoch,
+    /// The earliest time of the changes in another board's report, if that is known.
+    pub(crate) changed_at: Option<Duration>,
 }
 
 impl Observation {
@@ -61,6 +63,7 @@ impl Observation {
             presses: report.presses,
             gestures: report.gestures,
             epoch: CounterEpoch { lease, late_reports: report.late },
+            changed_at: None,
         })
     }
 }

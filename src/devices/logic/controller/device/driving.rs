@@ -63,13 +63,18 @@ impl Device {
         timing: Timing,
         inputs: &Readings,
     ) {
+        let changed_at = observation.and_then(|seen| seen.changed_at);
+        let is_overtaken = changed_at.is_some_and(|at| self.has_overtaken_delayed(now, at));
+
         let Some(output) = &mut self.output else { return };
         if let Some(seen) = &mut observation
             && self.spec.dimming != Dimming::Supported
         {
             seen.level = seen.level.is_on().into();
         }
-        output.observe(now, part, observation, timing, inputs);
+        if output.observe(now, part, observation, timing, is_overtaken, inputs) {
+            self.record_command(now);
+        }
     }
 
     /// Brings the sources of an output's level up to date.

@@ -181,6 +181,7 @@ impl Device {
             presses: self.status.presses,
             gestures: self.status.gestures,
             epoch: CounterEpoch::LOCAL,
+            changed_at: None,
         })
     }
 

@@ -25,9 +25,7 @@ pub(super) struct Mailbox {
     /// A command in the next snapshot may be older than the reload that gave the output its name,
     /// or than a command that was lost with the durable file.
     distrusts_snapshot: bool,
-    /// When the last command has started, wherever it was given.
-    commanded_at: Option<Duration>,
-    /// The version of the saved state before the last command that was given on this board.
+    /// The version of the saved state before the last command that has bypassed `set`.
     version_before_local: Option<u64>,
     /// Outcomes that the cluster does not have yet.
     outcomes: BTreeMap<u64, Outcome>,
@@ -72,6 +70,13 @@ impl Mailbox {
         is_new
     }
 
+    /// Another command has started since the pending claim's command arrived.
+    pub(super) fn overtake_claim(&mut self) {
+        if let Some(claim) = &mut self.claim {
+            claim.is_overtaken = true;
+        }
+    }
+
     /// Forgets the outcomes that this report has delivered.
     pub(super) fn report_published(&mut self, report: &Report) {
         self.outcomes.retain(|revision, _| !report.outcomes.contains_key(revision));
@@ -84,9 +89,7 @@ pub(crate) struct PendingClaim {
     pub(crate) command: Claimed,
     pub(crate) cause: Cause,
     pub(crate) received_at: Duration,
-    /// The commands that this one has overwritten and absorbed. They share its result.
-    pub(crate) duplicates: Vec<Revision>,
-    /// A command that was given on this board may be newer.
+    /// A command from another source may be newer.
     pub(crate) is_overtaken: bool,
 }
 
@@ -115,21 +118,10 @@ impl Device {
         self.mark_changed(Urgency::Immediate);
     }
 
-    pub(crate) fn record_command(&mut self, now: Duration) {
-        self.mailbox.commanded_at = Some(now);
-    }
-
-    pub(crate) fn commanded_at(&self) -> Option<Duration> {
-        self.mailbox.commanded_at
-    }
-
-    /// Call this for a command that was given on this board. A command in `set` may be older until
-    /// the cluster has the state that results.
+    /// Call this for a client's command that has bypassed `set`. A command in `set` may be older
+    /// until the cluster has the state that results.
     pub(crate) fn overtake_remote_commands(&mut self) {
         self.mailbox.version_before_local = Some(self.saved.version);
-        if let Some(claim) = &mut self.mailbox.claim {
-            claim.is_overtaken = true;
-        }
     }
 
     /// Gives the state a new version if a local command has ended without changing it, for example
@@ -185,9 +177,8 @@ impl Device {
 
     /// Fails a remote command that has not started yet, so that it cannot start after the reload.
     pub(super) fn fail_pending_claim(&mut self) {
-        let Some(claim) = self.mailbox.claim.take() else { return };
-        for revision in claim.duplicates.into_iter().chain([claim.revision]) {
-            self.record_outcome(revision, Outcome::Failed(Failure::Reloading));
+        if let Some(claim) = self.mailbox.claim.take() {
+            self.record_outcome(claim.revision, Outcome::Failed(Failure::Reloading));
         }
     }
 

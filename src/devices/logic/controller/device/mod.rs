@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `input`, `gesture`, `counter`, `sensor`, `number`, `topic` | the devices that are read |
 //! | `driving`, `virtual_switch` | the device around an [`Output`] |
-//! | `mailbox` | the commands that arrive from the cluster |
+//! | `last_command` | the order of the commands from all sources |
+//! | `mailbox` | the commands that arrive in keys |
 //! | `status`, `outbox`, `report_txn` | the report that goes to the cluster |
 //! | `saving`, `redefining` | what survives a restart and a reload |
 
@@ -13,6 +14,7 @@ mod counter;
 mod driving;
 mod gesture;
 mod input;
+mod last_command;
 mod mailbox;
 mod number;
 mod outbox;
@@ -32,6 +34,7 @@ pub(super) use self::collection::{Devices, Feature};
 use self::counter::Counter;
 pub use self::counter::CounterSpec;
 use self::input::InputState;
+pub use self::last_command::Given;
 use self::mailbox::Mailbox;
 pub(super) use self::mailbox::{Claimed, PendingClaim};
 pub use self::number::NumberSpec;
@@ -72,6 +75,8 @@ pub(crate) struct Device {
     counter: Option<Counter>,
     number: Option<NumberState>,
     topic: Option<TopicState>,
+    /// When the last command has started. See `last_command`.
+    commanded_at: Option<Duration>,
     mailbox: Mailbox,
     outbox: Outbox,
     /// What must survive a restart.
@@ -101,6 +106,7 @@ impl Device {
             sensor: None,
             counter: None,
             number: None,
+            commanded_at: None,
             mailbox: Mailbox::default(),
             outbox: Outbox::new(now),
             saved: SavedState::default(),
@@ -149,6 +155,7 @@ impl Device {
     /// Inherits the command state of the device that this one replaces, after a free line has
     /// changed its direction or a reload has redefined the device.
     pub(crate) fn inherit(&mut self, previous: Device) {
+        self.commanded_at = previous.commanded_at;
         self.mailbox.inherit(previous.mailbox);
         self.input.start_series_after(previous.input.late_reports());
         self.saved.version = previous.saved.version;

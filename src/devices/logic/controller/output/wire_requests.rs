@@ -9,27 +9,30 @@ use super::Output;
 use crate::controller::common::{Cause, Deadlines, Observation, Origin, Timing};
 use crate::controller::conditions::Readings;
 use crate::controller::rules::{RuleChange, WireRequest};
-use crate::{Action, Failure, KeyPart, Level};
+use crate::{Action, DeviceBug, Failure, KeyPart, Level};
 
 impl Output {
     /// Passes the state of an input to the wire in this key. `None`: the state is unknown.
+    /// `is_overtaken`: a press in it is older than the last command, and so must not switch on.
+    /// Returns whether the wire has given a command.
     pub(crate) fn observe(
         &mut self,
         now: Duration,
         part: &KeyPart,
         observation: Option<Observation>,
         timing: Timing,
+        is_overtaken: bool,
         inputs: &Readings,
-    ) {
+    ) -> bool {
         // A condition may have changed since the last poll. The next poll schedules the wakeups.
         self.evaluate_limit(inputs, &mut Deadlines::new(now));
 
         let request = self.rules.observe(now, part, observation, timing, inputs);
-        let Some(member) = self.rules.get(part) else { return };
+        let Some(member) = self.rules.get(part) else { return false };
         let cause = member.cause(part);
-        let may_switch_on = member.conditions().trust().may_switch_on();
+        let may_switch_on = member.conditions().trust().may_switch_on() && !is_overtaken;
 
-        match request {
+        let (level, origin) = match request {
             Some(WireRequest::Level(level, origin)) => {
                 let change = RuleChange { part: part.clone(), level, origin };
                 let ends_hold = self.rules.ends_hold(&change) && self.rules.active_hold().is_none();
@@ -39,15 +42,18 @@ impl Output {
                 if ends_hold && timing == Timing::Late && self.settings.resumes_level() {
                     self.rules.repeat_source();
                 }
+                return false;
             }
-            Some(WireRequest::Set(level, origin)) if may_switch_on || !level.is_on() => {
-                self.press(now, level, cause, origin);
-            }
-            Some(WireRequest::Toggle(origin)) if may_switch_on || self.wanted().is_on() => {
-                self.press(now, Level::from(!self.wanted().is_on()), cause, origin);
-            }
-            Some(WireRequest::Set(..) | WireRequest::Toggle(_)) | None => {}
+            Some(WireRequest::Set(level, origin)) => (level, origin),
+            Some(WireRequest::Toggle(origin)) => (Level::from(!self.wanted().is_on()), origin),
+            None => return false,
+        };
+        if level.is_on() && !may_switch_on {
+            return false;
         }
+
+        self.press(now, level, cause, origin);
+        !self.bugs.has(DeviceBug::PressIsNoCommand)
     }
 
     /// Executes the command of a toggle or set wire. Nobody waits for it, so it needs no attempt.

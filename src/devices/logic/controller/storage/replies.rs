@@ -1,7 +1,7 @@
 //! Decides when a local command gets its response.
 //!
 //! A *remote* command has arrived in the key `set`, and the device's next report carries its
-//! result. A *local* command was given on this board. Its success is reported only once the new
+//! result. Any other command is *local*. Its success is reported only once the new
 //! state would survive a power cut: in the cluster, or else in this board's *durable file*.
 //! `timer.is_due` also schedules a wakeup if its time is still ahead.
 
@@ -77,8 +77,14 @@ impl PendingReply {
         board: BoardView,
         timer: &mut Deadlines,
     ) -> Option<Durability> {
-        let replicated_version = board.keys.device(&self.name).saved_version();
-        if board.link.has_synced() && replicated_version >= self.version {
+        let is_replicated = match devices.get(&self.name) {
+            // A reading has no saved state.
+            Some(device) if device.number().is_some() && !device.is_set_point() => {
+                device.outbox().due().is_none() && !device.outbox().is_in_flight()
+            }
+            _ => board.keys.device(&self.name).saved_version() >= self.version,
+        };
+        if board.link.has_synced() && is_replicated {
             return Some(Durability::Replicated);
         }
 
@@ -135,15 +141,19 @@ impl PendingReplies {
         device: &Device,
         link: &ClusterLink,
     ) -> Option<Effect> {
-        let reply = PendingReply::new(now, id, device, device.state());
         if device.is_set_point() {
-            self.replies.push(reply);
+            self.respond_when_published(now, id, device);
             return None;
         }
 
         // A reading is published within the budget, like a sensor's, so the reply does not wait.
         let durability = if link.is_current() { Durability::Replicated } else { Durability::Local };
-        Some(reply.into_effect(durability))
+        Some(PendingReply::new(now, id, device, device.state()).into_effect(durability))
+    }
+
+    /// Responds once the cluster has the value of a virtual number.
+    pub(crate) fn respond_when_published(&mut self, now: Duration, id: u64, device: &Device) {
+        self.replies.push(PendingReply::new(now, id, device, device.state()));
     }
 
     /// Returns the replies whose wait has ended.

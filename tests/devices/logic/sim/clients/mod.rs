@@ -1,14 +1,17 @@
 //! The clients of the fault simulator (`World`), which send commands to outputs and record the
-//! outcomes. A command takes one of three paths:
+//! outcomes. A command takes one of these paths:
 //!
 //! - **Local.** The client is on the output's board, and calls its device controller directly.
-//! - **Remote.** The client writes the output's key `set`, and waits for the outcome ([`remote`]).
+//! - **Call.** The client's board calls the output's board ([`call`]).
+//! - **Remote.** The client's board knows no calls. It writes the output's key `set`, and waits for
+//!   the outcome ([`remote`]).
 //! - **Raw put.** The client writes the key `set` and does not wait, as `etcdctl put` would.
 //!
 //! Most "on" commands request a dimming level that no other command uses, so the simulator's
 //! invariants can trace a driver call back to its command. The calls to a `model` serve the
 //! `priorities` tests, and do nothing in other runs.
 
+mod call;
 mod remote;
 
 use std::time::Duration;
@@ -17,6 +20,7 @@ use solder_base::types::txn::put;
 use solder_base::types::{Bytes, LeaseId, TxnRequest};
 use solder_device_logic::{Action, DeviceName, KeyPart, Level, Outcome};
 
+pub(crate) use self::call::CallResult;
 use self::remote::RemoteClient;
 use super::cluster::NO_RESERVE;
 use super::invariants::Invariant;
@@ -30,10 +34,16 @@ const LEVEL_STEP: usize = 100;
 /// An index into `World::commands`.
 pub(crate) type CommandId = usize;
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Delivery {
     /// The client waits for the outcome of its local or remote command.
     AwaitOutcome,
+    /// Like `AwaitOutcome`, with a call instead of a remote command.
+    Call,
+    /// Like `Call`, with a ticket. The command may be delayed before it reaches the client's board.
+    Ticket,
+    /// A pigpio client of the output's board writes a level.
+    Pin,
     RawPut,
 }
 
@@ -42,7 +52,12 @@ pub(crate) struct Command {
     pub(crate) output_board: BoardId,
     pub(crate) output: &'static str,
     pub(crate) action: Action,
+    pub(crate) delivery: Delivery,
     pub(crate) sent_at: Duration,
+    /// When a raw put was committed.
+    pub(crate) stored_at: Option<Duration>,
+    /// When the controller accepted a local command or a call.
+    pub(crate) started_at: Option<Duration>,
     /// `None` while the client waits, and for a raw put.
     pub(crate) outcome: Option<Outcome>,
     /// When the client received the outcome.
@@ -51,6 +66,12 @@ pub(crate) struct Command {
     pub(crate) first_applied_at: Option<Duration>,
     /// Set only while the client of a remote command waits for the outcome.
     remote: Option<RemoteClient>,
+    /// The call has been sent, so the command may take effect.
+    is_called: bool,
+    /// When the output's board last said that the call is running.
+    heard_at: Duration,
+    /// Set once the call has reached the output's board.
+    call_result: Option<CallResult>,
 }
 
 impl Command {
@@ -106,41 +127,57 @@ impl World {
             output_board,
             output,
             action,
+            delivery,
             sent_at: self.now,
+            stored_at: None,
+            started_at: None,
             outcome: None,
             finished_at: None,
             first_applied_at: None,
             remote: None,
+            is_called: false,
+            heard_at: Duration::ZERO,
+            call_result: None,
         });
-        let is_raw_put = delivery == Delivery::RawPut;
         self.trace(|| {
             let target = format!("b{output_board}/{output}");
-            format!("command {id} at b{client_board}: {target} {action}, raw put: {is_raw_put}")
+            format!("command {id} at b{client_board}: {target} {action}, {delivery:?}")
         });
         self.notify_model(output_board, Observation::CommandSent(id));
 
-        if is_raw_put {
-            let request = self.commands[id].put_request(LeaseId::NONE);
-            let write = move |world: &mut World| world.commit(&request, NO_RESERVE);
-            self.send_request(client_board, write, |_world, _ignored_response| ());
-        } else if client_board == output_board {
-            self.send_local_command(id);
-        } else {
-            self.send_remote_command(id);
+        match delivery {
+            Delivery::RawPut => self.send_raw_put(id),
+            Delivery::Ticket => self.send_with_ticket(id),
+            _ if client_board == output_board => self.send_local_command(id),
+            Delivery::Call => self.send_call(id, None),
+            Delivery::AwaitOutcome | Delivery::Pin => self.send_remote_command(id),
         }
     }
 
+    fn send_raw_put(&mut self, id: CommandId) {
+        let request = self.commands[id].put_request(LeaseId::NONE);
+        let write = move |world: &mut World| {
+            world.commit(&request, NO_RESERVE)?;
+            world.commands[id].stored_at = Some(world.now);
+            Ok(())
+        };
+        self.send_request(self.commands[id].client_board, write, |_world, _ignored_response| ());
+    }
+
     fn send_local_command(&mut self, id: CommandId) {
-        let Command { output_board, output, action, .. } = self.commands[id];
+        let Command { output_board, output, action, delivery, .. } = self.commands[id];
         // A local command postpones the output's failsafe, which switches it off without a quorum.
         // The invariant for that deadline reads this time.
         self.boards[output_board].output_mut(output).last_local_command_at = self.now;
 
-        let result = self.with_controller(output_board, |controller, now| {
-            controller.command(now, output, action, "a client", id as u64)
+        let result = self.with_controller(output_board, |controller, now| match delivery {
+            Delivery::Pin => controller.write_pin(now, output, action.level(), "pigpio", id as u64),
+            _ => controller.command(now, output, action, "a client", id as u64),
         });
-        if let Some(Err(failure)) = result {
-            self.finish_command(id, Outcome::Failed(failure));
+        match result {
+            Some(Ok(())) => self.commands[id].started_at = Some(self.now),
+            Some(Err(failure)) => self.respond(id, Outcome::Failed(failure)),
+            None => {}
         }
     }
 
@@ -157,10 +194,14 @@ impl World {
             let details = format!("command {id} was applied only locally");
             self.report_violation(Invariant::CommandIsReplicated, details);
         }
-        self.finish_command(id, outcome);
+        self.respond(id, outcome);
     }
 
+    /// Only the first outcome counts, because the result of a call can arrive several times.
     fn finish_command(&mut self, id: CommandId, outcome: Outcome) {
+        if self.commands[id].outcome.is_some() {
+            return;
+        }
         self.trace(|| format!("command {id}: {outcome:?}"));
         self.record_coverage(match outcome {
             Outcome::Done => "commands done",

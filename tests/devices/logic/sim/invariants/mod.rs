@@ -74,6 +74,8 @@ pub(crate) enum Invariant {
     FailedCommandHasNoEffect,
     /// A command is reported as done only after the hardware has had its level.
     DoneCommandHadEffect,
+    /// A delayed command does not undo a later one.
+    CommandsKeepOrder,
     /// In a healthy cluster, a local command is also written to the store.
     CommandIsReplicated,
     /// With a quorum, a command or a press takes effect within a second.
