@@ -1,8 +1,9 @@
 //! Finds the garbage that belongs to a run of consecutive records, and sorts it for each table.
 //!
-//! A record is only declared obsolete by its *successor*: a later record of the same key. Both have
-//! been read and have valid checksums. A damaged index alone can therefore not get a record
-//! deleted, after which the digest of `revs` would vouch for a table that has lost a key.
+//! A record is only declared obsolete by its *successor*: a later record of the same key. The search
+//! reads the successor, and the sweep reads the obsolete record before it deletes it. Both must have
+//! that key and a valid checksum. A damaged index alone can therefore not get a record deleted,
+//! after which the digest of `revs` would vouch for a table that has lost a key.
 
 use solder_base::types::KeyRev;
 
@@ -12,7 +13,7 @@ use crate::store::versions::Versions;
 use crate::store::{RecordRef, Snapshot, StoreError, Table, Transaction, format};
 
 /// The typical memory for a record's garbage, without its key. It replaces the smaller `RunRecord`.
-const RECORD_MEMORY_BYTES: usize = size_of::<ObsoleteVersions>() + size_of::<KeyRev>();
+const RECORD_MEMORY_BYTES: usize = size_of::<ObsoleteVersions>() + size_of::<ObsoleteRecord>();
 
 /// A lookup may have to read a page, so it counts as reading this much.
 const LOOKUP_BYTES: usize = 1024;
@@ -27,9 +28,9 @@ pub(super) struct Batch {
     run: Vec<RunRecord>,
 
     // The garbage, in the order of its deletion.
-    replaced: Vec<KeyRev>,
+    replaced: Vec<ObsoleteRecord>,
     versions: Vec<ObsoleteVersions>,
-    tombstones: Vec<KeyRev>,
+    tombstones: Vec<ObsoleteRecord>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -52,6 +53,12 @@ struct RunRecord {
     prefix: KeySpan,
     rev: KeyRev,
     tombstone: bool,
+}
+
+/// A record, and the key that it must have.
+pub(super) struct ObsoleteRecord {
+    pub(super) prefix: KeySpan,
+    pub(super) rev: KeyRev,
 }
 
 /// All versions of a key before a position.
@@ -150,23 +157,32 @@ impl Batch {
                 continue;
             }
 
+            let obsolete = ObsoleteRecord { prefix: last.prefix, rev: record.rev };
             if is_replaced || record.rev < last.rev {
-                self.replaced.push(record.rev);
+                self.replaced.push(obsolete);
             } else {
-                self.tombstones.push(record.rev);
+                self.tombstones.push(obsolete);
             }
         }
 
-        if key.find_older_records(before, &self.plan, &mut self.replaced)? {
+        // Only the index knows the records from before the run.
+        let mut has_versions = false;
+        key.for_each_version_before(before, |rev| {
+            has_versions = true;
+            if rev < self.plan.from.cursor {
+                self.replaced.push(ObsoleteRecord { prefix: last.prefix, rev });
+            }
+        })?;
+        if has_versions {
             self.versions.push(ObsoleteVersions { prefix: last.prefix, before });
         }
         Ok(())
     }
 
     fn sort_garbage(&mut self) {
-        self.replaced.sort_unstable();
+        self.replaced.sort_unstable_by_key(|record| record.rev);
         self.versions.reverse();
-        self.tombstones.sort_unstable();
+        self.tombstones.sort_unstable_by_key(|record| record.rev);
         self.stage = Stage::Deleting(Deleted::default());
     }
 
@@ -180,10 +196,9 @@ impl Batch {
         let Stage::Deleting(mut done) = self.stage else { return Ok(None) };
 
         // A step that does not finish its list leaves no budget for the next step.
-        let mut sweep = Sweep::new(pages_max, txn.page_bytes()?);
+        let mut sweep = Sweep::new(&self.arena, pages_max, txn.page_bytes()?);
         done.replaced += sweep.delete_records(txn, &self.replaced[done.replaced..])?;
-        done.versions +=
-            sweep.delete_versions(txn, &self.versions[done.versions..], &self.arena)?;
+        done.versions += sweep.delete_versions(txn, &self.versions[done.versions..])?;
         done.tombstones += sweep.delete_records(txn, &self.tombstones[done.tombstones..])?;
         Ok(Some(done))
     }
@@ -231,16 +246,12 @@ impl KeyReader<'_> {
         }
     }
 
-    /// Returns whether the index has versions before `before`. Adds those of their records to
-    /// `found` that are older than the run.
-    fn find_older_records(
+    fn for_each_version_before(
         &mut self,
         before: KeyRev,
-        plan: &GcPlan,
-        found: &mut Vec<KeyRev>,
-    ) -> Result<bool, StoreError> {
+        mut visit: impl FnMut(KeyRev),
+    ) -> Result<(), StoreError> {
         self.budget.spend(LOOKUP_BYTES);
-        let mut has_versions = false;
         for row in self.snapshot.scan(Table::Keys, &self.row_key(before))? {
             let (row, packed) = row?;
             if !row.starts_with(self.prefix) {
@@ -250,19 +261,12 @@ impl KeyReader<'_> {
             let row_rev = format::decode_version_rev(row, self.prefix.len())?;
             for version in Versions::parse(row_rev, packed)? {
                 let rev = version?.rev;
-                has_versions |= rev < before;
-                if rev >= before.min(plan.from.cursor) {
-                    continue;
-                }
-
-                if self.has_record(rev)? {
-                    found.push(rev);
-                } else if !plan.is_resuming {
-                    return Err(tables_differ(rev));
+                if rev < before {
+                    visit(rev);
                 }
             }
         }
-        Ok(has_versions)
+        Ok(())
     }
 
     /// Fails if the record is damaged or belongs to another key.
@@ -271,12 +275,8 @@ impl KeyReader<'_> {
         self.budget.spend(LOOKUP_BYTES + bytes.map_or(0, <[u8]>::len));
         let Some(bytes) = bytes else { return Ok(false) };
 
-        let record = format::decode_record(rev, bytes)?;
-        if format::is_prefix_of(self.prefix, record.key) {
-            Ok(true)
-        } else {
-            Err(tables_differ(rev))
-        }
+        verify_record(self.prefix, rev, bytes)?;
+        Ok(true)
     }
 
     fn row_key(&self, rev: KeyRev) -> Vec<u8> {
@@ -286,8 +286,13 @@ impl KeyReader<'_> {
     }
 }
 
-fn tables_differ(rev: KeyRev) -> StoreError {
-    StoreError::corrupt(format!("tables keys and revs differ at revision {rev}"))
+/// Fails if a record is damaged, or does not belong to the key with this prefix.
+pub(super) fn verify_record(prefix: &[u8], rev: KeyRev, bytes: &[u8]) -> Result<(), StoreError> {
+    let record = format::decode_record(rev, bytes)?;
+    if !format::is_prefix_of(prefix, record.key) {
+        return Err(StoreError::corrupt(format!("tables keys and revs differ at revision {rev}")));
+    }
+    Ok(())
 }
 
 /// Holds many prefixes in one allocation.

@@ -137,8 +137,6 @@ pub(super) struct GcPlan {
     from: GcProgress,
     /// The walk stops after this position.
     last: KeyRev,
-    /// A dropped batch may have deleted records that `keys` still lists.
-    is_resuming: bool,
     memory_bytes_max: usize,
 }
 
@@ -182,7 +180,7 @@ impl GcPlan {
         // As much as the layer of a flush. A change takes several times less memory in a batch, so
         // GC passes over `keys` less often than the flushes did.
         let memory_bytes_max = (options.pending_bytes_max / 2).min(BATCH_BYTES_MAX) as usize;
-        Some(GcPlan { from, last, is_resuming: progress.is_under_way(), memory_bytes_max })
+        Some(GcPlan { from, last, memory_bytes_max })
     }
 
     pub(super) fn target(&self) -> Revision {

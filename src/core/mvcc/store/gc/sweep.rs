@@ -5,10 +5,8 @@
 
 use std::cmp::Ordering;
 
-use solder_base::types::KeyRev;
-
 use super::Budget;
-use super::batch::{KeyArena, ObsoleteVersions};
+use super::batch::{KeyArena, ObsoleteRecord, ObsoleteVersions, verify_record};
 use crate::store::{Edit, StoreError, Table, Transaction, format, versions};
 
 /// The ratio of page bytes to row bytes.
@@ -20,36 +18,40 @@ const CHANGE_BYTES: usize = 80;
 /// A deleted row is read for the digests, which is this many times cheaper than writing it.
 const READS_PER_WRITE: usize = 16;
 
-pub(super) struct Sweep {
+pub(super) struct Sweep<'a> {
+    arena: &'a KeyArena,
     budget: Budget,
     page_bytes: usize,
     /// The page bytes of the rows that were kept since the last garbage.
     gap_bytes: usize,
 }
 
-impl Sweep {
-    pub(super) fn new(pages_max: u32, page_bytes: u32) -> Sweep {
+impl<'a> Sweep<'a> {
+    pub(super) fn new(arena: &'a KeyArena, pages_max: u32, page_bytes: u32) -> Sweep<'a> {
         let page_bytes = page_bytes as usize;
         let budget = Budget((pages_max as usize).saturating_mul(page_bytes));
-        Sweep { budget, page_bytes, gap_bytes: 0 }
+        Sweep { arena, budget, page_bytes, gap_bytes: 0 }
     }
 
-    /// Deletes the first of these records, and returns their number. Ignores missing records,
-    /// because a commit that has reported a full disk may be in the file.
+    /// Deletes the first of these records, and returns their number.
+    ///
+    /// Ignores missing records. A dropped batch may have deleted them, or a commit that has reported
+    /// a full disk. If damage has hidden a record, the table's digest still counts it.
     pub(super) fn delete_records(
         &mut self,
         txn: &mut dyn Transaction,
-        revs: &[KeyRev],
+        records: &[ObsoleteRecord],
     ) -> Result<usize, StoreError> {
         let mut done = 0;
-        while done < revs.len() && !self.budget.is_spent() {
+        while done < records.len() && !self.budget.is_spent() {
             let first = done;
-            txn.edit(Table::Revs, &format::rev_key(revs[first]), &mut |row, record| {
+            txn.edit(Table::Revs, &format::rev_key(records[first].rev), &mut |row, record| {
                 let rev = format::decode_rev(row)?;
-                while done < revs.len() && !self.budget.is_spent() {
-                    match rev.cmp(&revs[done]) {
+                while done < records.len() && !self.budget.is_spent() {
+                    match rev.cmp(&records[done].rev) {
                         Ordering::Less => return Ok(self.keep(row, record)),
                         Ordering::Equal => {
+                            verify_record(self.arena.get(records[done].prefix), rev, record)?;
                             done += 1;
                             return Ok(self.delete(row, record));
                         }
@@ -71,8 +73,8 @@ impl Sweep {
         &mut self,
         txn: &mut dyn Transaction,
         keys: &[ObsoleteVersions],
-        arena: &KeyArena,
     ) -> Result<usize, StoreError> {
+        let arena = self.arena;
         let mut done = 0;
         while done < keys.len() && !self.budget.is_spent() {
             let first = done;
