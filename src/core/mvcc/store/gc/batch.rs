@@ -5,11 +5,13 @@
 //! that key and a valid checksum. A damaged index alone can therefore not get a record deleted,
 //! after which the digest of `revs` would vouch for a table that has lost a key.
 
+use std::cmp::Reverse;
+
 use solder_base::types::KeyRev;
 
+use super::index_reader::IndexReader;
 use super::sweep::Sweep;
 use super::{Budget, GcPlan, GcProgress};
-use crate::store::versions::Versions;
 use crate::store::{RecordRef, Snapshot, StoreError, Table, Transaction, format};
 
 /// The typical memory for a record's garbage, without its key. It replaces the smaller `RunRecord`.
@@ -88,16 +90,13 @@ impl Batch {
         budget: &mut Budget,
     ) -> Result<bool, StoreError> {
         if self.stage == Stage::ReadingRun && self.read_run(snapshot, budget)? {
-            let order = |record: &RunRecord| (self.arena.get(record.prefix), record.rev);
-            self.run.sort_unstable_by(|a, b| order(a).cmp(&order(b)));
+            // The keys are taken from the end, so the first key goes there.
+            self.run.sort_unstable_by_key(|record| Reverse(self.arena.get(record.prefix)));
             self.stage = Stage::ExaminingKeys;
         }
 
-        while self.stage == Stage::ExaminingKeys && !budget.is_spent() {
-            match self.run.last() {
-                Some(&last) => self.examine_key(snapshot, last, budget)?,
-                None => self.sort_garbage(),
-            }
+        if self.stage == Stage::ExaminingKeys {
+            self.examine_keys(snapshot, budget)?;
         }
 
         self.run.shrink_to_fit();
@@ -137,51 +136,89 @@ impl Batch {
         Ok(true)
     }
 
-    /// Finds the garbage of one key, and takes its records from the run. `last` is their newest.
-    fn examine_key(
+    /// Finds the garbage of the next keys, and takes their records from the run.
+    fn examine_keys(
         &mut self,
         snapshot: &dyn Snapshot,
-        last: RunRecord,
         budget: &mut Budget,
     ) -> Result<(), StoreError> {
-        let mut key = KeyReader { snapshot, prefix: self.arena.get(last.prefix), budget };
+        let mut index = IndexReader::new(snapshot)?;
+        while !budget.is_spent() {
+            let is_same_key =
+                |a: &RunRecord, b: &RunRecord| self.arena.get(a.prefix) == self.arena.get(b.prefix);
+            let Some(records) = self.run.chunk_by(is_same_key).next_back() else {
+                self.sort_garbage();
+                break;
+            };
+            let first = self.run.len() - records.len();
+            let newest = *records.iter().max_by_key(|record| record.rev).expect("it is not empty");
 
-        // Looking beyond the run saves a later batch from writing this record's page again.
-        let is_replaced =
-            self.end <= self.plan.last && key.has_successor(last.rev, self.plan.last)?;
-        let kept_from = if is_replaced || last.tombstone { last.rev.next() } else { last.rev };
+            // Looking beyond the run saves a later batch from writing this record's page again.
+            let is_replaced = self.end <= self.plan.last
+                && self.has_successor(snapshot, &mut index, newest, budget)?;
+            self.collect_garbage(&mut index, first, newest, is_replaced)?;
+            budget.spend(LOOKUP_BYTES);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the plan covers a later record of this record's key.
+    fn has_successor(
+        &self,
+        snapshot: &dyn Snapshot,
+        index: &mut IndexReader<'_>,
+        record: RunRecord,
+        budget: &mut Budget,
+    ) -> Result<bool, StoreError> {
+        let prefix = self.arena.get(record.prefix);
+        let newest = index.newest_at(prefix, self.plan.last)?;
+        let Some(successor) = newest.filter(|&rev| rev > record.rev) else { return Ok(false) };
+
+        let bytes = snapshot.get(Table::Revs, &format::rev_key(successor))?;
+        budget.spend(LOOKUP_BYTES + bytes.map_or(0, <[u8]>::len));
+        let Some(bytes) = bytes else { return Ok(false) };
+
+        verify_record(prefix, successor, bytes)?;
+        Ok(true)
+    }
+
+    /// Lists the garbage of one key, whose records are the end of the run from `first` on.
+    fn collect_garbage(
+        &mut self,
+        index: &mut IndexReader<'_>,
+        first: usize,
+        newest: RunRecord,
+        is_replaced: bool,
+    ) -> Result<(), StoreError> {
+        let prefix = newest.prefix;
+        let kept_from =
+            if is_replaced || newest.tombstone { newest.rev.next() } else { newest.rev };
         let before = kept_from.min(self.plan.from.target_start());
 
-        while let Some(record) = self.run.pop_if(|next| self.arena.get(next.prefix) == key.prefix) {
-            if record.rev >= before {
-                continue;
-            }
-
-            let obsolete = ObsoleteRecord { prefix: last.prefix, rev: record.rev };
-            if is_replaced || record.rev < last.rev {
-                self.replaced.push(obsolete);
+        for RunRecord { rev, .. } in self.run.drain(first..).filter(|record| record.rev < before) {
+            if is_replaced || rev < newest.rev {
+                self.replaced.push(ObsoleteRecord { prefix, rev });
             } else {
-                self.tombstones.push(obsolete);
+                self.tombstones.push(ObsoleteRecord { prefix, rev });
             }
         }
 
         // Only the index knows the records from before the run.
         let mut has_versions = false;
-        key.for_each_version_before(before, |rev| {
+        index.for_each_before(self.arena.get(prefix), before, |rev| {
             has_versions = true;
             if rev < self.plan.from.cursor {
-                self.replaced.push(ObsoleteRecord { prefix: last.prefix, rev });
+                self.replaced.push(ObsoleteRecord { prefix, rev });
             }
         })?;
         if has_versions {
-            self.versions.push(ObsoleteVersions { prefix: last.prefix, before });
+            self.versions.push(ObsoleteVersions { prefix, before });
         }
         Ok(())
     }
 
     fn sort_garbage(&mut self) {
         self.replaced.sort_unstable_by_key(|record| record.rev);
-        self.versions.reverse();
         self.tombstones.sort_unstable_by_key(|record| record.rev);
         self.stage = Stage::Deleting(Deleted::default());
     }
@@ -220,69 +257,6 @@ impl Batch {
             progress.advance(self.end);
         }
         progress
-    }
-}
-
-/// Looks up the records of one key through the index.
-struct KeyReader<'a> {
-    snapshot: &'a dyn Snapshot,
-    prefix: &'a [u8],
-    budget: &'a mut Budget,
-}
-
-impl KeyReader<'_> {
-    /// Returns whether the key has a record after `rev`, but not after `last`.
-    fn has_successor(&mut self, rev: KeyRev, last: KeyRev) -> Result<bool, StoreError> {
-        self.budget.spend(LOOKUP_BYTES);
-        let row = self.snapshot.seek(Table::Keys, &self.row_key(last))?;
-        let Some((row, packed)) = row.filter(|(row, _)| row.starts_with(self.prefix)) else {
-            return Ok(false);
-        };
-
-        let row_rev = format::decode_version_rev(row, self.prefix.len())?;
-        match Versions::parse(row_rev, packed)?.at(last)? {
-            Some(newest) if newest.rev > rev => self.has_record(newest.rev),
-            _ => Ok(false),
-        }
-    }
-
-    fn for_each_version_before(
-        &mut self,
-        before: KeyRev,
-        mut visit: impl FnMut(KeyRev),
-    ) -> Result<(), StoreError> {
-        self.budget.spend(LOOKUP_BYTES);
-        for row in self.snapshot.scan(Table::Keys, &self.row_key(before))? {
-            let (row, packed) = row?;
-            if !row.starts_with(self.prefix) {
-                break;
-            }
-
-            let row_rev = format::decode_version_rev(row, self.prefix.len())?;
-            for version in Versions::parse(row_rev, packed)? {
-                let rev = version?.rev;
-                if rev < before {
-                    visit(rev);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Fails if the record is damaged or belongs to another key.
-    fn has_record(&mut self, rev: KeyRev) -> Result<bool, StoreError> {
-        let bytes = self.snapshot.get(Table::Revs, &format::rev_key(rev))?;
-        self.budget.spend(LOOKUP_BYTES + bytes.map_or(0, <[u8]>::len));
-        let Some(bytes) = bytes else { return Ok(false) };
-
-        verify_record(self.prefix, rev, bytes)?;
-        Ok(true)
-    }
-
-    fn row_key(&self, rev: KeyRev) -> Vec<u8> {
-        let mut prefix = Vec::with_capacity(self.prefix.len() + format::REV_BYTES);
-        prefix.extend_from_slice(self.prefix);
-        format::with_rev(prefix, rev)
     }
 }
 

@@ -44,6 +44,7 @@
 //! the walk finds the remaining garbage again.
 
 mod batch;
+mod index_reader;
 mod sweep;
 
 use std::collections::BTreeMap;
