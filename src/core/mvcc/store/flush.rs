@@ -85,7 +85,7 @@ impl FlushJob {
         }
 
         let has_garbage = match self.gc {
-            Some(plan) => self.collector.search(&*backend.read()?, plan, self.pages_max)?,
+            Some(plan) => self.collector.search(backend, &self.ledger, plan, self.pages_max)?,
             None => false,
         };
 

@@ -289,3 +289,65 @@ fn a_wrong_index_does_not_get_a_live_record_deleted() {
     assert!(matches!(fixture.try_flush(), Err(StoreError::Corrupt { .. })));
     assert_eq!(fixture.count_rows(Table::Revs), 4);
 }
+
+#[test]
+fn a_damaged_record_is_reported_instead_of_deleted() {
+    let mut fixture = StoreFixture::new();
+    fixture.put("a", "old");
+    fixture.put("b", "");
+    fixture.compact_all();
+    fixture.flush();
+    fixture.put("a", "new");
+    fixture.compact_all();
+    fixture.try_flush_once().unwrap();
+    remove_digests(&*fixture.backend);
+
+    // The first walk has passed this record, so the second finds it only through the index.
+    let mut rows = fixture.rows();
+    let old = rows.iter_mut().find(|row| row.value.ends_with(b"old")).unwrap();
+    *old.value.last_mut().unwrap() ^= 1;
+    let sim = sim_with_rows(&rows);
+    let mut fixture = StoreFixture::on_sim(&sim, Options::default());
+
+    assert!(matches!(fixture.try_flush(), Err(StoreError::Corrupt { .. })));
+    assert_eq!(fixture.count_rows(Table::Revs), 3);
+}
+
+/// A salvage trusts `revs` if it matches its digest, so a put must not outlive its tombstone.
+#[test]
+fn a_wrong_index_does_not_revive_a_deleted_key() {
+    const TOMBSTONE_REVISION: i64 = 6;
+    let store_with = |keys: [&str; 3]| {
+        let sim = SimBackend::new();
+        let mut fixture = StoreFixture::on_sim(&sim, Options::default());
+        for key in keys {
+            fixture.put(key, "");
+        }
+        fixture.put("first walk", "");
+        fixture.compact_all();
+        fixture.flush();
+
+        fixture.apply_ok(&delete("a"));
+        assert_eq!(fixture.store.revision().0, TOMBSTONE_REVISION);
+        fixture.put("second walk", "");
+        fixture.compact_all();
+        fixture.try_flush_once().unwrap();
+        sim
+    };
+
+    // One index lacks the put of "a". The other has it at a revision that the first walk removed.
+    for wrong in [SimBackend::new(), store_with(["a", "b", "c"])] {
+        let sim = store_with(["b", "a", "b"]);
+        assert!(sim.revert_table(Table::Keys, &wrong));
+
+        // A restart must not get GC any further.
+        for _ in 0..2 {
+            let mut fixture = StoreFixture::on_sim(&sim, Options::default());
+            assert!(matches!(fixture.try_flush(), Err(StoreError::Corrupt { .. })));
+
+            let is_tombstone =
+                |row: &TableRow| row.key.starts_with(&TOMBSTONE_REVISION.to_be_bytes());
+            assert!(rows_of(&fixture, Table::Revs).iter().any(is_tombstone));
+        }
+    }
+}

@@ -4,6 +4,11 @@
 //! reads the successor, and the sweep reads the obsolete record before it deletes it. Both must have
 //! that key and a valid checksum. A damaged index alone can therefore not get a record deleted,
 //! after which the digest of `revs` would vouch for a table that has lost a key.
+//!
+//! A damaged index could also hide an obsolete put. Deleting its tombstone would then bring the key
+//! back in a salvage. A record shows whether it has a predecessor, so the batch notices such a *gap*,
+//! and deletes nothing more until the store has passed a check. Most gaps are harmless: an earlier
+//! batch has deleted the predecessor, or this store was copied or restored without it.
 
 use std::cmp::Reverse;
 
@@ -23,6 +28,7 @@ const LOOKUP_BYTES: usize = 1024;
 pub(super) struct Batch {
     plan: GcPlan,
     stage: Stage,
+    gap: Gap,
     /// The run starts at the plan's cursor, and ends before this position.
     end: KeyRev,
     arena: KeyArena,
@@ -42,6 +48,22 @@ enum Stage {
     Deleting(Deleted),
 }
 
+/// Whether a record that must once have existed is missing.
+#[derive(Clone, Copy, PartialEq)]
+enum Gap {
+    NotFound,
+    Unchecked,
+    Harmless,
+}
+
+impl Gap {
+    fn on_found(&mut self) {
+        if *self == Gap::NotFound {
+            *self = Gap::Unchecked;
+        }
+    }
+}
+
 /// How much of each list of garbage is deleted.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) struct Deleted {
@@ -55,6 +77,8 @@ struct RunRecord {
     prefix: KeySpan,
     rev: KeyRev,
     tombstone: bool,
+    /// The record has replaced another record, and no earlier walk has dealt with that.
+    has_predecessor: bool,
 }
 
 /// A record, and the key that it must have.
@@ -74,6 +98,7 @@ impl Batch {
         Batch {
             plan,
             stage: Stage::ReadingRun,
+            gap: Gap::NotFound,
             end: plan.from.cursor,
             arena: KeyArena::default(),
             run: Vec::new(),
@@ -125,9 +150,10 @@ impl Batch {
                 return Ok(is_full);
             }
 
-            let RecordRef { key, tombstone, .. } = format::decode_record(rev, bytes)?;
+            let RecordRef { key, tombstone, version, .. } = format::decode_record(rev, bytes)?;
             let prefix = self.arena.push(&format::key_prefix(key));
-            self.run.push(RunRecord { prefix, rev, tombstone });
+            let has_predecessor = (tombstone || version > 1) && rev >= self.plan.first_unseen;
+            self.run.push(RunRecord { prefix, rev, tombstone, has_predecessor });
             self.end = rev.next();
             budget.spend(row.len() + bytes.len());
         }
@@ -195,6 +221,9 @@ impl Batch {
             if is_replaced || newest.tombstone { newest.rev.next() } else { newest.rev };
         let before = kept_from.min(self.plan.from.target_start());
 
+        let oldest = self.run[first..].iter().min_by_key(|record| record.rev);
+        let mut lacks_predecessor = oldest.is_some_and(|oldest| oldest.has_predecessor);
+
         for RunRecord { rev, .. } in self.run.drain(first..).filter(|record| record.rev < before) {
             if is_replaced || rev < newest.rev {
                 self.replaced.push(ObsoleteRecord { prefix, rev });
@@ -208,11 +237,15 @@ impl Batch {
         index.for_each_before(self.arena.get(prefix), before, |rev| {
             has_versions = true;
             if rev < self.plan.from.cursor {
+                lacks_predecessor = false;
                 self.replaced.push(ObsoleteRecord { prefix, rev });
             }
         })?;
         if has_versions {
             self.versions.push(ObsoleteVersions { prefix, before });
+        }
+        if lacks_predecessor {
+            self.gap.on_found();
         }
         Ok(())
     }
@@ -223,18 +256,36 @@ impl Batch {
         self.stage = Stage::Deleting(Deleted::default());
     }
 
-    /// Deletes garbage, unless the search is incomplete. The transaction may be repeated, so the
-    /// batch only advances with `on_commit`.
+    pub(super) fn needs_check(&self) -> bool {
+        self.gap == Gap::Unchecked
+    }
+
+    pub(super) fn on_check_passed(&mut self) {
+        self.gap = Gap::Harmless;
+    }
+
+    /// Deletes garbage, unless the search is incomplete or a check is needed. The transaction may be
+    /// repeated, so the batch only advances with `on_commit`.
     pub(super) fn delete(
-        &self,
+        &mut self,
         txn: &mut dyn Transaction,
         pages_max: u32,
     ) -> Result<Option<Deleted>, StoreError> {
         let Stage::Deleting(mut done) = self.stage else { return Ok(None) };
+        if self.needs_check() {
+            return Ok(None);
+        }
 
         // A step that does not finish its list leaves no budget for the next step.
         let mut sweep = Sweep::new(&self.arena, pages_max, txn.page_bytes()?);
         done.replaced += sweep.delete_records(txn, &self.replaced[done.replaced..])?;
+        if sweep.has_missed_record() {
+            self.gap.on_found();
+        }
+        if self.needs_check() {
+            return Ok(Some(done));
+        }
+
         done.versions += sweep.delete_versions(txn, &self.versions[done.versions..])?;
         done.tombstones += sweep.delete_records(txn, &self.tombstones[done.tombstones..])?;
         Ok(Some(done))

@@ -54,7 +54,10 @@ use serde::{Deserialize, Serialize};
 use solder_base::types::{Bug, KeyRev, Revision};
 
 use self::batch::{Batch, Deleted};
-use super::{Options, Snapshot, StoreError, Transaction, state};
+use super::damage::Ledger;
+use super::{
+    Backend, CHECK_SLICE, CheckSource, CheckTicket, Options, StoreError, Transaction, state,
+};
 
 /// A slice may read this much for each page that it may write, so that a long search for garbage
 /// does not delay a flush.
@@ -138,6 +141,8 @@ pub(super) struct GcPlan {
     from: GcProgress,
     /// The walk stops after this position.
     last: KeyRev,
+    /// A walk that restarts reads the records before this position for the second time.
+    first_unseen: KeyRev,
     memory_bytes_max: usize,
 }
 
@@ -181,7 +186,7 @@ impl GcPlan {
         // As much as the layer of a flush. A change takes several times less memory in a batch, so
         // GC passes over `keys` less often than the flushes did.
         let memory_bytes_max = (options.pending_bytes_max / 2).min(BATCH_BYTES_MAX) as usize;
-        Some(GcPlan { from, last, memory_bytes_max })
+        Some(GcPlan { from, last, first_unseen: progress.cursor, memory_bytes_max })
     }
 
     pub(super) fn target(&self) -> Revision {
@@ -191,7 +196,14 @@ impl GcPlan {
 
 /// Carries the current batch from one flush job to the next. Only the running job uses it.
 #[derive(Clone, Default)]
-pub(super) struct Collector(Arc<Mutex<Option<Batch>>>);
+pub(super) struct Collector(Arc<Mutex<CollectorState>>);
+
+#[derive(Default)]
+struct CollectorState {
+    batch: Option<Batch>,
+    /// The check that a batch has asked for, and its walk's target. It serves all of that walk.
+    check: Option<(Revision, CheckTicket)>,
+}
 
 /// What one transaction has done.
 #[derive(Clone, Copy)]
@@ -205,12 +217,29 @@ impl Collector {
     /// progress keeps its own plan.
     pub(super) fn search(
         &self,
-        snapshot: &dyn Snapshot,
+        backend: &dyn Backend,
+        ledger: &Ledger,
         plan: GcPlan,
         pages_max: u32,
     ) -> Result<bool, StoreError> {
         let mut budget = Budget((pages_max as usize).saturating_mul(READ_BYTES_PER_PAGE));
-        self.batch().get_or_insert_with(|| Batch::new(plan)).search(snapshot, &mut budget)
+        let CollectorState { batch, check } = &mut *self.lock();
+        let batch = batch.get_or_insert_with(|| Batch::new(plan));
+        if !batch.search(&*backend.read()?, &mut budget)? {
+            return Ok(false);
+        }
+
+        while batch.needs_check() && !budget.is_spent() {
+            check.take_if(|(target, _)| *target != plan.target());
+            let begin = || (plan.target(), ledger.next_check(CheckSource::Cache));
+            let (_, ticket) = *check.get_or_insert_with(begin);
+
+            if ledger.continue_check(backend, ticket, CHECK_SLICE)? {
+                batch.on_check_passed();
+            }
+            budget.spend(CHECK_SLICE.bytes as usize);
+        }
+        Ok(!batch.needs_check())
     }
 
     /// Deletes garbage from about `pages_max` pages, and stores the progress.
@@ -219,7 +248,7 @@ impl Collector {
         txn: &mut dyn Transaction,
         pages_max: u32,
     ) -> Result<Option<GcSlice>, StoreError> {
-        let Some(batch) = &*self.batch() else { return Ok(None) };
+        let Some(batch) = &mut self.lock().batch else { return Ok(None) };
         let Some(deleted) = batch.delete(txn, pages_max)? else { return Ok(None) };
 
         let progress = batch.progress_after(deleted);
@@ -228,14 +257,14 @@ impl Collector {
     }
 
     pub(super) fn on_commit(&self, slice: GcSlice) -> GcProgress {
-        match &mut *self.batch() {
+        match &mut self.lock().batch {
             Some(batch) if !batch.is_finished_by(slice.deleted) => batch.on_commit(slice.deleted),
             finished => *finished = None,
         }
         slice.progress
     }
 
-    fn batch(&self) -> MutexGuard<'_, Option<Batch>> {
+    fn lock(&self) -> MutexGuard<'_, CollectorState> {
         self.0.lock().expect("the lock is not poisoned")
     }
 }

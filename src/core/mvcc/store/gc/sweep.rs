@@ -23,26 +23,31 @@ pub(super) struct Sweep<'a> {
     budget: Budget,
     page_bytes: usize,
     /// The page bytes of the rows that were kept since the last garbage.
-    gap_bytes: usize,
+    kept_bytes: usize,
+    has_missed_record: bool,
 }
 
 impl<'a> Sweep<'a> {
     pub(super) fn new(arena: &'a KeyArena, pages_max: u32, page_bytes: u32) -> Sweep<'a> {
         let page_bytes = page_bytes as usize;
         let budget = Budget((pages_max as usize).saturating_mul(page_bytes));
-        Sweep { arena, budget, page_bytes, gap_bytes: 0 }
+        Sweep { arena, budget, page_bytes, kept_bytes: 0, has_missed_record: false }
     }
 
-    /// Deletes the first of these records, and returns their number.
-    ///
-    /// Ignores missing records. A dropped batch may have deleted them, or a commit that has reported
-    /// a full disk. If damage has hidden a record, the table's digest still counts it.
+    /// Returns whether a record to be deleted was not in the table.
+    pub(super) fn has_missed_record(&self) -> bool {
+        self.has_missed_record
+    }
+
+    /// Deletes the first of these records, and returns their number. Skips missing records: a dropped
+    /// batch may have deleted them, or a commit that has reported a full disk.
     pub(super) fn delete_records(
         &mut self,
         txn: &mut dyn Transaction,
         records: &[ObsoleteRecord],
     ) -> Result<usize, StoreError> {
         let mut done = 0;
+        let mut deleted = 0;
         while done < records.len() && !self.budget.is_spent() {
             let first = done;
             txn.edit(Table::Revs, &format::rev_key(records[first].rev), &mut |row, record| {
@@ -53,6 +58,7 @@ impl<'a> Sweep<'a> {
                         Ordering::Equal => {
                             verify_record(self.arena.get(records[done].prefix), rev, record)?;
                             done += 1;
+                            deleted += 1;
                             return Ok(self.delete(row, record));
                         }
                         Ordering::Greater => done += 1,
@@ -64,6 +70,8 @@ impl<'a> Sweep<'a> {
             // The table may have ended before the first record.
             done = done.max(first + 1);
         }
+
+        self.has_missed_record |= deleted < done;
         Ok(done)
     }
 
@@ -105,25 +113,25 @@ impl<'a> Sweep<'a> {
     }
 
     fn keep(&mut self, key: &[u8], value: &[u8]) -> Edit {
-        let bytes = page_share_bytes(key, value).min(self.page_bytes - self.gap_bytes);
+        let bytes = page_share_bytes(key, value).min(self.page_bytes - self.kept_bytes);
         self.budget.spend(bytes);
-        self.gap_bytes += bytes;
-        if self.gap_bytes < self.page_bytes {
+        self.kept_bytes += bytes;
+        if self.kept_bytes < self.page_bytes {
             return Edit::Keep;
         }
 
-        self.gap_bytes = 0;
+        self.kept_bytes = 0;
         Edit::Stop
     }
 
     fn replace(&mut self, key: &[u8], old: &[u8], new: Vec<u8>) -> Edit {
-        self.gap_bytes = 0;
+        self.kept_bytes = 0;
         self.budget.spend(CHANGE_BYTES + page_share_bytes(key, old));
         Edit::Replace(new)
     }
 
     fn delete(&mut self, key: &[u8], value: &[u8]) -> Edit {
-        self.gap_bytes = 0;
+        self.kept_bytes = 0;
         self.budget.spend(CHANGE_BYTES + key.len() + value.len() / READS_PER_WRITE);
         Edit::Delete
     }

@@ -141,7 +141,7 @@ impl Ledger {
         CheckTicket(self.lock().passed_checks + 1)
     }
 
-    pub(super) fn next_check(&self, source: CheckSource) -> CheckTicket {
+    pub(in crate::store) fn next_check(&self, source: CheckSource) -> CheckTicket {
         let mut state = self.lock();
         state.next_source = state.next_source.max(source);
         CheckTicket(state.passed_checks + 1 + u64::from(state.scan.is_some()))
@@ -158,7 +158,7 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn continue_check(
+    pub(in crate::store) fn continue_check(
         &self,
         backend: &dyn Backend,
         ticket: CheckTicket,
