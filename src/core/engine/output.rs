@@ -49,7 +49,7 @@ pub enum Work {
     FetchStoreReport(NodeId),
     /// Checks the whole store, as it is in the cache.
     CheckStore,
-    /// Hashes all keys at a revision, after a linearizable read.
+    /// Hashes all keys at a revision, after a linearizable read. Also checks the whole store.
     HashKeys(Revision),
 }
 

@@ -34,7 +34,7 @@ impl Member {
                 checks.check_store(CheckSource::Cache).await.ok().map(|()| CallResult::CheckPassed)
             }
             Work::HashKeys(revision) => {
-                checks.hash_kv(revision).await.ok().map(CallResult::KeyHash)
+                checks.checked_hash_kv(revision).await.ok().map(CallResult::KeyHash)
             }
         }
     }

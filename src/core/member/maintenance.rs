@@ -59,6 +59,12 @@ impl MaintenanceHandle<'_> {
         self.member.engine.checks().hash_kv(revision).await
     }
 
+    /// The hash of all keys at the current revision. It also checks the whole store. If the store is
+    /// damaged, this fails and starts the repair.
+    pub async fn check_and_hash(self) -> Result<RevisionHash, Error> {
+        self.member.engine.checks().checked_hash_kv(Revision(0)).await
+    }
+
     /// Checks whether `proof` was made with this cluster's CA key (`CaBackup::proof`). Returns
     /// `None` if this member does not have the key.
     pub fn verify_ca_proof(self, proof: &[u8]) -> Option<bool> {

@@ -153,8 +153,8 @@ impl UnaryHandler for rpc::HashRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashResponse> {
-        // Revision 0 means the current revision.
-        let hash = api.member.maintenance().hash_kv(Revision(0)).await?.hash;
+        // etcd's Hash covers its whole database, so this is the call that reads all of the store.
+        let hash = api.member.maintenance().check_and_hash().await?.hash;
         Ok(rpc::HashResponse { header: Some(api.header()), hash: client_hash(hash) })
     }
 }

@@ -24,6 +24,8 @@ pub struct ExportCursor {
     revision: Revision,
     compacted: Revision,
     next: KeyRev,
+    /// `Store::wipes` when the export started.
+    wipes: u64,
     check: CheckedRead,
 }
 
@@ -52,6 +54,7 @@ impl Store {
             revision: tail.revision,
             compacted: tail.compacted,
             next: KeyRev::default(),
+            wipes: self.wipes,
             check: CheckedRead::new(self),
         };
         Ok((tail, cursor))
@@ -68,6 +71,7 @@ impl Store {
         limits: SliceLimits,
     ) -> Result<ExportSlice, ReadError> {
         self.check_removed(cursor.compacted)?;
+        self.check_not_wiped(cursor.wipes)?;
 
         let mut slice = self.read_export_slice(cursor, limits)?;
         slice.done = cursor.check.after_slice(self, cursor.next, slice.done)?;
@@ -95,8 +99,8 @@ impl Store {
             }
 
             cursor.next = rev.next();
-            if is_readable(&view, cursor.compacted, rev, record)? {
-                let record = format::decode_record(rev, record)?;
+            let record = format::decode_record(rev, record)?;
+            if is_readable(&view, cursor.compacted, &record)? {
                 bytes += record.weight_bytes();
                 records.push(record.into());
             }

@@ -4,13 +4,16 @@
 //! Boards with the same compacted revision get the same hash, regardless of their page size and of
 //! how far garbage collection has progressed. Compacted records are skipped even if they are still
 //! in the database.
+//!
+//! A plain hash verifies only the checksums of the records that it reads. A *checked* hash has the
+//! same value, but also checks the whole store, which finds missing rows and damage to other tables.
 
 use crc32fast::Hasher;
 use solder_base::types::{Error, KeyRev, Revision};
 
 use super::damage::CheckedRead;
 use super::view::View;
-use super::{ReadError, SliceLimits, Store, StoreError, Table, format};
+use super::{ReadError, RecordRef, SliceLimits, Store, StoreError, Table, format};
 
 /// The progress of a hash computation.
 pub struct HashCursor {
@@ -18,7 +21,9 @@ pub struct HashCursor {
     compacted: Revision,
     next: KeyRev,
     hasher: Hasher,
-    check: CheckedRead,
+    /// `Store::wipes` when hashing started.
+    wipes: u64,
+    check: Option<CheckedRead>,
 }
 
 /// The result of a hash computation.
@@ -57,12 +62,17 @@ impl Store {
             compacted,
             next: KeyRev::default(),
             hasher: Hasher::new(),
-            check: CheckedRead::new(self),
+            wipes: self.wipes,
+            check: None,
         })
     }
 
-    /// Hashes the next slice of records. Returns `None` until all records are hashed and the store
-    /// has passed a check.
+    /// Like `hash_at`, but the hash succeeds only if the store also passes a check.
+    pub fn checked_hash_at(&self, revision: Revision) -> Result<HashCursor, Error> {
+        Ok(HashCursor { check: Some(CheckedRead::new(self)), ..self.hash_at(revision)? })
+    }
+
+    /// Hashes the next slice of records. Returns `None` until the hash is complete.
     ///
     /// Errors: `Compacted` if the revision was not pinned and records still to be hashed were
     /// removed.
@@ -72,9 +82,13 @@ impl Store {
         limits: SliceLimits,
     ) -> Result<Option<RevisionHash>, ReadError> {
         self.check_removed(cursor.compacted)?;
+        self.check_not_wiped(cursor.wipes)?;
 
         let is_at_end = self.hash_slice(cursor, limits)?;
-        let is_done = cursor.check.after_slice(self, cursor.next, is_at_end)?;
+        let is_done = match &mut cursor.check {
+            Some(check) => check.after_slice(self, cursor.next, is_at_end)?,
+            None => is_at_end,
+        };
         Ok(is_done.then(|| cursor.finish()))
     }
 
@@ -83,6 +97,9 @@ impl Store {
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;
+
+        // Once GC is done, every record is readable. A checked hash does not rely on that.
+        let is_all_readable = cursor.check.is_none() && self.is_gc_done(cursor.compacted);
 
         let mut read_bytes = 0;
         for _ in 0..limits.rows.max(1) {
@@ -93,7 +110,8 @@ impl Store {
             }
 
             cursor.next = rev.next();
-            if is_readable(&view, cursor.compacted, rev, bytes)? {
+            let record = format::decode_record(rev, bytes)?;
+            if is_all_readable || is_readable(&view, cursor.compacted, &record)? {
                 cursor.hasher.update(row);
                 cursor.hasher.update(bytes);
             }
@@ -115,14 +133,12 @@ impl Store {
 pub(super) fn is_readable(
     view: &View<'_>,
     compacted: Revision,
-    rev: KeyRev,
-    bytes: &[u8],
+    record: &RecordRef<'_>,
 ) -> Result<bool, StoreError> {
-    let record = format::decode_record(rev, bytes)?;
-    if rev.main >= compacted {
+    if record.rev.main >= compacted {
         return Ok(true);
     }
 
     let newest = view.newest_at(record.key, KeyRev::end_of(compacted))?;
-    Ok(!record.tombstone && newest.is_some_and(|newest| newest.rev == rev))
+    Ok(!record.tombstone && newest.is_some_and(|newest| newest.rev == record.rev))
 }

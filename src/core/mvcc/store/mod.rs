@@ -463,6 +463,15 @@ impl Store {
         Ok(())
     }
 
+    /// Checks that the records have not been replaced since a read began, when `self.wipes` was
+    /// `wipes`. The read's earlier slices may have come from a damaged database.
+    fn check_not_wiped(&self, wipes: u64) -> Result<(), Error> {
+        if wipes != self.wipes {
+            return Err(Error::NotReady);
+        }
+        Ok(())
+    }
+
     /// Like `check_removed`. A read within a revision also sees values of the previous revision.
     fn check_removed_at(&self, at: KeyRev) -> Result<(), Error> {
         self.check_removed(Revision(at.next().main.0.saturating_sub(1)))

@@ -278,7 +278,7 @@ fn run_all_reads(store: &Store) {
     }
     let _ = store.transfer_tail();
 
-    if let Ok(mut cursor) = store.hash_at(LATEST) {
+    if let Ok(mut cursor) = store.checked_hash_at(LATEST) {
         while let Ok(None) = store.hash(&mut cursor, READ_LIMITS) {}
     }
 }

@@ -14,8 +14,8 @@ use solder_base::types::{
     Outcome, Payload, RangeRequest, Revision, Term,
 };
 use solder_mvcc::store::{
-    Backend, FlushJob, FlushReport, Lmdb, LmdbOptions, Options, RangeCursor, RevRecord,
-    RevisionHash, SliceLimits, Store, StoreError, Table, Transaction,
+    Backend, FlushJob, FlushReport, HashCursor, Lmdb, LmdbOptions, Options, RangeCursor, ReadError,
+    RevRecord, RevisionHash, SliceLimits, Store, StoreError, Table, Transaction,
 };
 use tempfile::TempDir;
 use test_support::store::{SimBackend, StoreExt as _};
@@ -204,15 +204,26 @@ impl StoreFixture {
     }
 }
 
-/// Computes the hash of the history up to `revision`, one slice at a time.
+/// Computes the hash of the history up to `revision`, one slice at a time. The plain hash and the
+/// checked hash must be equal.
 pub(crate) fn hash_at(
     store: &Store,
     revision: Revision,
     limits: SliceLimits,
 ) -> Result<RevisionHash, Error> {
-    let mut cursor = store.hash_at(revision)?;
+    let plain = finish_hash(store, store.hash_at(revision)?, limits).unwrap();
+    let checked = finish_hash(store, store.checked_hash_at(revision)?, limits).unwrap();
+    assert_eq!(plain, checked);
+    Ok(plain)
+}
+
+pub(crate) fn finish_hash(
+    store: &Store,
+    mut cursor: HashCursor,
+    limits: SliceLimits,
+) -> Result<RevisionHash, ReadError> {
     loop {
-        if let Some(hash) = store.hash(&mut cursor, limits).unwrap() {
+        if let Some(hash) = store.hash(&mut cursor, limits)? {
             return Ok(hash);
         }
     }

@@ -9,17 +9,20 @@ use std::{fs, thread};
 use fastrand::Rng;
 use solder_base::types::{ClusterId, KeyRev, LeaseId, NodeId, Revision};
 use solder_mvcc::store::{
-    Backend, CheckSource, LmdbOptions, Options, SliceLimits, StoreError, Table, TransferBase,
+    Backend, CheckSource, LmdbOptions, Options, ReadError, SliceLimits, Store, StoreError, Table,
+    TransferBase,
 };
+use solder_replica::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 use tempfile::TempDir;
 use test_support::random;
 use test_support::store::{Fault, SimBackend};
 
 use super::commands::{add_user, compact, delete, grant_lease, put_with_lease};
 use super::fixture::{
-    ALL_SYNCED, LATEST, LIMITS, StoreFixture, open_lmdb, remove_digests, run_until_power_loss,
-    sim_with_rows, temp_dir, to_hex,
+    ALL_SYNCED, LATEST, LIMITS, StoreFixture, finish_hash, open_lmdb, remove_digests,
+    run_until_power_loss, sim_with_rows, temp_dir, to_hex,
 };
+use super::repair::copy;
 
 const SMALL_SLICE: SliceLimits = SliceLimits { rows: 7, bytes: 1 << 20 };
 
@@ -47,13 +50,73 @@ fn finds_changed_missing_and_stale_rows_even_after_they_are_overwritten() {
     }
 }
 
+/// GC and a plain hash read only a part of the store, and cannot tell that a row is missing.
 #[test]
-fn a_damaged_store_gives_no_hash_and_founds_no_cluster() {
+fn damage_that_a_compaction_and_a_hash_miss_is_still_found_and_never_copied() {
+    let earlier = sample();
+    let current = earlier.copy();
+    write_round(&mut open(&current).unwrap(), 2).flush();
+
+    let mut missed = 0;
+    let seeds = random::seed_range(0..150);
+    for seed in seeds.clone() {
+        let mut rng = Rng::with_seed(seed);
+        let sim = current.copy();
+        let table = rng.choice([Table::Keys, Table::Revs, Table::LeaseKeys]).unwrap();
+        assert!(match rng.u8(..3) {
+            0 => sim.flip_bit(table, &mut rng),
+            1 => sim.drop_rows(table, 1, &mut rng),
+            _ => sim.revert_table(table, &earlier),
+        });
+
+        let Ok(mut fixture) = open(&sim) else { continue };
+        fixture.compact_all();
+        if fixture.try_flush().is_ok() {
+            let store = &fixture.store;
+            missed +=
+                usize::from(finish_hash(store, store.hash_at(LATEST).unwrap(), LIMITS).is_ok());
+        }
+        assert_every_check_fails(&sim);
+    }
+
+    let seed_count = seeds.count();
+    assert!(seed_count < 30 || missed > seed_count / 3, "only {missed} seeds were missed");
+}
+
+/// Each check starts from the stored digests, as after a restart.
+#[track_caller]
+fn assert_every_check_fails(sim: &SimBackend) {
+    fn daily_check(store: &mut Store) -> Result<(), ReadError> {
+        let ticket = store.begin_check(CheckSource::Disk);
+        while !store.continue_check(ticket, SMALL_SLICE)? {}
+        Ok(())
+    }
+    fn backup(store: &mut Store) -> Result<(), ReadError> {
+        let mut cursor = SnapshotCursor::begin(store, SnapshotScope::Full)?;
+        while next_chunk(store, &mut cursor, 1 << 20)?.is_some() {}
+        Ok(())
+    }
+    fn checked_hash(store: &mut Store) -> Result<(), ReadError> {
+        finish_hash(store, store.checked_hash_at(LATEST)?, LIMITS).map(drop)
+    }
+    fn transfer(store: &mut Store) -> Result<(), ReadError> {
+        copy(store, &mut StoreFixture::new().store, 1 << 20, |_| {})?;
+        Ok(())
+    }
+
+    for check in [daily_check, backup, checked_hash, transfer] {
+        let result = check(&mut open(sim).unwrap().store);
+        assert!(matches!(result, Err(ReadError::Store(StoreError::Corrupt { .. }))), "{result:?}");
+    }
+}
+
+#[test]
+fn a_damaged_store_gives_no_checked_hash_and_founds_no_cluster() {
     let sim = sample();
     sim.drop_rows(Table::LeaseKeys, 1, &mut Rng::with_seed(1));
 
     let store = open(&sim).unwrap().store;
-    assert!(store.hash(&mut store.hash_at(LATEST).unwrap(), LIMITS).is_err());
+    assert!(store.hash(&mut store.checked_hash_at(LATEST).unwrap(), LIMITS).is_err());
     assert_corrupt(open(&sim).unwrap().store.force_new_cluster(ClusterId(2), NodeId(1), 0));
 }
 

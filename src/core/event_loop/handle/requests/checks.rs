@@ -6,7 +6,7 @@ use std::time::Instant;
 use async_io::Timer;
 use solder_base::types::{Error, Revision};
 use solder_engine::storage::wal_worker::WalJob;
-use solder_mvcc::store::{CheckSource, RevisionHash, SliceLimits};
+use solder_mvcc::store::{CheckSource, HashCursor, RevisionHash, SliceLimits, Store};
 
 use crate::handle::EngineHandle;
 
@@ -61,12 +61,24 @@ impl StorageChecks<'_> {
         self.engine.with_engine(|engine| engine.counters().storage_checks += 1);
     }
 
-    /// The hash of all keys at `revision`, or at the current revision if it is 0. The keys are
-    /// read in slices, so that writes can be applied in between. A *pin* keeps compaction from
-    /// removing the revision in the meantime.
+    /// The hash of all keys at `revision`, or at the current revision if it is 0.
     pub async fn hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
+        self.hash(move |store| store.hash_at(revision)).await
+    }
+
+    /// Like `hash_kv`, but also checks the whole store.
+    pub async fn checked_hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
+        self.hash(move |store| store.checked_hash_at(revision)).await
+    }
+
+    /// Reads the keys in slices, so that writes can be applied in between. A *pin* keeps compaction
+    /// from removing the revision in the meantime.
+    async fn hash(
+        self,
+        start: impl FnOnce(&Store) -> Result<HashCursor, Error> + Send + 'static,
+    ) -> Result<RevisionHash, Error> {
         let begin = self.engine.query_linearizable(move |store_worker| {
-            let cursor = store_worker.store().hash_at(revision)?;
+            let cursor = start(store_worker.store())?;
             let pin = store_worker.pin(cursor.pinned());
             Ok((cursor, pin))
         });

@@ -1,17 +1,16 @@
-//! Keeps a read of all records, which is an export or a hash, from succeeding on a damaged store.
+//! Keeps a read of all records, which is an export or a checked hash, from succeeding on a damaged
+//! store.
 //!
 //! The read ends with a check of the whole store, which also finds damage that has appeared in the
 //! meantime. A card may return wrong data only once, so records are also verified as they are read,
 //! provided that an earlier check has passed.
 
-use solder_base::types::{Error, KeyRev};
+use solder_base::types::KeyRev;
 
-use crate::store::{CHECK_SLICE, CheckSource, CheckTicket, ReadError, Store};
+use crate::store::{CHECK_SLICE, CheckSource, CheckTicket, Store, StoreError};
 
 #[derive(Debug)]
 pub(in crate::store) struct CheckedRead {
-    /// `Store::wipes` when the read began.
-    wipes: u64,
     /// The first record that is not verified. `None`: the rest is left to the final check.
     unverified: Option<KeyRev>,
     final_check: Option<CheckTicket>,
@@ -20,7 +19,7 @@ pub(in crate::store) struct CheckedRead {
 impl CheckedRead {
     pub(in crate::store) fn new(store: &Store) -> CheckedRead {
         let unverified = store.was_checked().then(KeyRev::default);
-        CheckedRead { wipes: store.wipes, unverified, final_check: None }
+        CheckedRead { unverified, final_check: None }
     }
 
     /// Must be called after each slice, with the position of the next record. Returns whether the
@@ -30,16 +29,11 @@ impl CheckedRead {
         store: &Store,
         next: KeyRev,
         is_at_end: bool,
-    ) -> Result<bool, ReadError> {
-        // The earlier slices may have come from a damaged database that no longer exists.
-        if self.wipes != store.wipes {
-            return Err(Error::NotReady.into());
-        }
-
+    ) -> Result<bool, StoreError> {
         if is_at_end {
             let begin = || store.begin_check(CheckSource::Cache);
             let ticket = *self.final_check.get_or_insert_with(begin);
-            return Ok(store.continue_check(ticket, CHECK_SLICE)?);
+            return store.continue_check(ticket, CHECK_SLICE);
         }
 
         if let Some(first) = self.unverified.filter(|&first| first < next) {

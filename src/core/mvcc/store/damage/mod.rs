@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `integrity` | keeps a digest of each table, and checks the tables against their digests |
-//! | `checked_read` | keeps an export or a hash from succeeding on a damaged store |
+//! | `checked_read` | keeps an export or a checked hash from succeeding on a damaged store |
 //! | `recheck` | brings a damaged store back without another member |
 //! | `salvage` | reads what is left, if no other board has the data |
 //! | `pages` | reads LMDB's file without LMDB, for checks and salvage |
@@ -13,8 +13,8 @@
 //! The main path meets this folder at four places:
 //!
 //! - Every write transaction runs inside `Ledger::write`, which updates the digests.
-//! - Code that copies or loads data (`transfer`, `receive`, `export`, `hash`, `defragment`,
-//!   `leases` and `members`) has it verified first.
+//! - Code that copies or loads data (`transfer`, `receive`, `export`, `defragment`, `leases` and
+//!   `members`) has it verified first. So do `hash` on request, and `gc` if a record is missing.
 //! - `lmdb` validates the file's headers with `pages`, when it opens the file and at each commit.
 //! - Reads, entries and jobs test `is_damaged`.
 //!

@@ -55,6 +55,12 @@ fn the_daily_check_writes_nothing_and_finds_damage_that_nobody_reads() {
     let keys = wait::until_ok(wait::TIMEOUT, || read_local(server.address(), SETTINGS_PREFIX));
     assert_eq!(keys, settings());
 
+    // No checksum reveals a missing row.
+    card.hide_rows_near(NOTE);
+    wait_for_metric(&cluster, VICTIM, "solder_storage_repairs_total", 2.0);
+    let keys = wait::until_ok(wait::TIMEOUT, || read_local(server.address(), SETTINGS_PREFIX));
+    assert_eq!(keys, settings());
+
     // The flip changes the first letter of the value.
     let wal_has_write =
         || card.wal_segments().iter().any(|file| !card::find(file, "in-the-wal").is_empty());

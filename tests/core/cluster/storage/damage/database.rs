@@ -12,8 +12,8 @@ use test_support::{Cluster, assert_contains, wait};
 use super::card::{self, Card};
 use super::fixture::{
     CARD_FAILING, DAMAGED, NOTE, REPAIRED, SETTINGS_PREFIX, assert_never_damaged, assert_writable,
-    card_of, compact, damage_and_check, hold_copies, read_local, start_cluster, start_cluster_with,
-    wait_until_intact, wait_until_repaired,
+    card_of, check_store, compact, damage_and_check, hold_copies, read_local, start_cluster,
+    start_cluster_with, wait_until_intact, wait_until_repaired,
 };
 use crate::cluster::helpers::disks::{MIB, stop_and_move_data};
 use crate::cluster::helpers::metrics::wait_for_metric;
@@ -111,6 +111,25 @@ fn backups_defragmentation_and_compaction_notice_hidden_rows() {
     compact(&cluster, 0);
     wait_until_repaired(&cluster, 2);
     assert_writable(&cluster, 2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn hashkv_does_not_check_the_store_but_hash_does() {
+    let cluster = start_cluster();
+    let hash_kv =
+        |member| cluster.call(member, "/v3/maintenance/hashkv", &json!({}))["hash"].take();
+    wait::until("the first check has finished", || {
+        cluster.server(VICTIM).metric("solder_storage_checks_total") >= Some(1.0)
+    });
+
+    card_of(&cluster, VICTIM).hide_rows_near(NOTE);
+    assert_ne!(hash_kv(VICTIM), hash_kv(INTACT));
+    assert_never_damaged(cluster.address(VICTIM));
+
+    assert!(check_store(cluster.address(VICTIM)).is_err());
+    wait_until_repaired(&cluster, VICTIM);
+    assert_eq!(hash_kv(VICTIM), hash_kv(INTACT));
 }
 
 #[test]

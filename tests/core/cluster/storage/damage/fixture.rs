@@ -128,7 +128,7 @@ pub(super) fn damage_and_check(cluster: &Cluster, member: usize) {
 }
 
 pub(super) fn check_store(board: SocketAddr) -> Result<Value, CallError> {
-    Client::new(board).call("/v3/maintenance/hashkv", &json!({}))
+    Client::new(board).call("/v3/maintenance/hash", &json!({}))
 }
 
 /// Reads keys from the board's own store.

@@ -31,6 +31,7 @@ fn released_data_is_complete_and_passes_the_check() {
         assert_eq!(cli.ok("get app/ --prefix --print-value-only"), "40\nyes\nyes\n");
         assert_eq!(cli.ok("role list"), "reader\n");
         assert_eq!(check_store(server.address()).unwrap()["hash"], RELEASED_HASH);
+        assert_contains(&cli.ok("endpoint hashkv"), &RELEASED_HASH.to_string());
         assert_never_damaged(server.address());
         server.terminate();
     }

@@ -181,7 +181,7 @@ fn check_whole_store(worker: &mut StoreWorker) -> Result<(), ReadError> {
 }
 
 fn hash_keys(worker: &StoreWorker, revision: Revision) -> Result<RevisionHash, ReadError> {
-    let mut cursor = worker.store().hash_at(revision)?;
+    let mut cursor = worker.store().checked_hash_at(revision)?;
     loop {
         if let Some(hash) = worker.store().hash(&mut cursor, SLICE_LIMITS)? {
             return Ok(hash);

@@ -74,7 +74,7 @@ fn read_all_keys(store: &Store) -> ReadResult<Vec<RevRecord>> {
 }
 
 fn hash_history(store: &Store) -> ReadResult<u32> {
-    let mut cursor = store.hash_at(store.revision())?;
+    let mut cursor = store.checked_hash_at(store.revision())?;
     loop {
         if let Some(result) = store.hash(&mut cursor, SLICE_LIMITS)? {
             return Ok(result.hash);
