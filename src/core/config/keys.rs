@@ -24,7 +24,7 @@ const NO_OTHER_DISCOVERY: &str = "Solder finds members with --discovery or --ini
 const NO_MLOCK: &str = "Solder lets the kernel manage the page cache";
 const NO_DISCOVERY_TUNING: &str = "--discovery needs no other settings";
 const NO_TRACING: &str = "Solder does not support tracing";
-const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
+const ALWAYS_HASHED: &str = "Solder compares hashes automatically";
 
 /// In display order. `docs/reference/settings.md` is generated from this table and the sections.
 pub(crate) const KEYS: &[Key] = &[

@@ -1,8 +1,8 @@
 //! Background tasks that look for damage, and do the parts of a repair that need timers or peers.
 //!
 //! The database, the WAL and the keys are checked after each start, and about once a day. Backups,
-//! compactions, defragmentations and transfers check the database too. A damaged page can crash the
-//! server before a check finds it, and the repair then begins after the restart.
+//! defragmentations, transfers and some compactions check the database too. A damaged page can crash
+//! the server before a check finds it, and the repair then begins after the restart.
 
 use std::time::Duration;
 

@@ -7,6 +7,9 @@
 //! Undetected damage can make a member apply a write wrongly. That result remains if the damage
 //! disappears before the next check, and it spreads if the member is sending a copy of its store at
 //! that moment. Only a comparison finds it.
+//!
+//! After a compaction, members also check their stores and compare all keys. That reads the whole
+//! store, so a large store skips the compactions that remove little (see `is_check_due`).
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -30,6 +33,12 @@ const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(50);
 
 /// A new dispute is pursued more often, because it is about to stop this member.
 const NEW_DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Up to this size, reading the whole store costs about as much as a compaction's own syncs.
+const SMALL_STORE_BYTES: u64 = 1 << 20;
+
+/// Checking and hashing this much costs about as much as removing one scattered record.
+const CHECKED_BYTES_PER_REVISION: u64 = 8 << 10;
 
 pub(crate) struct Comparisons {
     rng: Rng,
@@ -156,9 +165,21 @@ impl Comparisons {
         self.check.on_result(view, if has_passed { Duration::ZERO } else { INTERVAL_MIN });
     }
 
-    /// Hashes all keys after each compaction. That also checks the store, so a damaged member is
-    /// never compared.
-    pub(crate) fn on_compacted(&mut self, view: &View, revision: Revision) -> Vec<Call> {
+    /// The compacted revision has risen from `previous` to `revision`.
+    pub(crate) fn on_compacted(
+        &mut self,
+        view: &View,
+        previous: Revision,
+        revision: Revision,
+    ) -> Vec<Call> {
+        if !is_check_due(previous, revision, view.storage.usage.total_bytes()) {
+            return Vec::new();
+        }
+        self.hash_keys(view, revision)
+    }
+
+    /// The hash also checks the store, so a damaged member is never compared.
+    fn hash_keys(&mut self, view: &View, revision: Revision) -> Vec<Call> {
         if !self.after_compaction.is_due(view) {
             self.compaction = Some(revision);
             return Vec::new();
@@ -180,8 +201,21 @@ impl Comparisons {
         }
 
         self.after_compaction.on_result(view, Duration::ZERO);
-        self.compaction.take().map(|next| self.on_compacted(view, next)).unwrap_or_default()
+        self.compaction.take().map(|next| self.hash_keys(view, next)).unwrap_or_default()
     }
+}
+
+/// Returns whether a compaction passes a multiple of a *step* that grows with the store.
+///
+/// Members can only compare hashes of the same compaction, but their stores differ in size. The
+/// step is a power of two, so whenever the largest store is due, all others are due too.
+fn is_check_due(previous: Revision, compacted: Revision, store_bytes: u64) -> bool {
+    if store_bytes <= SMALL_STORE_BYTES {
+        return true;
+    }
+
+    let step = (store_bytes / CHECKED_BYTES_PER_REVISION).next_power_of_two().cast_signed();
+    previous.0 / step < compacted.0 / step
 }
 
 fn interval(view: &View) -> Duration {
@@ -192,4 +226,38 @@ fn interval(view: &View) -> Duration {
 fn dispute_interval(view: &View, conflicts: &Conflicts) -> Duration {
     let is_new = conflicts.disputed_since().is_some() && !conflicts.is_in_conflict();
     if is_new { NEW_DISPUTE_INTERVAL } else { interval(view) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Compacts every `interval` revisions, and returns the compactions that lead to a check.
+    fn checked_compactions(interval: i64, store_bytes: u64) -> BTreeSet<i64> {
+        let is_due = |&at: &i64| is_check_due(Revision(at - interval), Revision(at), store_bytes);
+        (1..=1000).map(|number| number * interval).filter(is_due).collect()
+    }
+
+    #[test]
+    fn a_small_store_is_checked_at_every_compaction() {
+        assert_eq!(checked_compactions(1, MIB).len(), 1000);
+    }
+
+    #[test]
+    fn a_large_store_is_checked_in_proportion_to_the_compacted_revisions() {
+        assert_eq!(checked_compactions(100, 32 * MIB).len(), 100_000 / 4096);
+        assert_eq!(checked_compactions(5000, 32 * MIB).len(), 1000);
+    }
+
+    #[test]
+    fn smaller_stores_are_checked_whenever_the_largest_store_is() {
+        let largest = checked_compactions(70, 100 * MIB);
+        assert!(!largest.is_empty());
+
+        for mib in 1..100 {
+            assert!(checked_compactions(70, mib * MIB).is_superset(&largest), "{mib} MiB");
+        }
+    }
 }

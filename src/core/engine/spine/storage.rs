@@ -10,6 +10,7 @@
 //! - `StoreSpace`: memory for pending changes. Writes are deferred until a flush ends.
 //! - `DatabaseSpace`: space for the database, on the disk and in its map. Puts are rejected.
 
+use std::mem;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -229,7 +230,7 @@ impl Engine {
         }
 
         self.view.storage.revision = report.revision;
-        self.view.storage.compacted = report.compacted;
+        let previous_compaction = mem::replace(&mut self.view.storage.compacted, report.compacted);
         self.record_apply_metrics(&report);
         self.policies.conflicts.on_applied(&report);
         self.view.storage.usage.update(report.size);
@@ -253,10 +254,10 @@ impl Engine {
         if let Some(leases) = report.all_leases {
             self.leases.restore(leases);
         }
-        // Each compaction checks the store, and members then compare their checksums.
         if let Some(compaction) = report.compaction {
-            let call = self.policies.comparisons.on_compacted(&self.view, compaction);
-            self.outputs.calls.extend(call);
+            let comparisons = &mut self.policies.comparisons;
+            let calls = comparisons.on_compacted(&self.view, previous_compaction, compaction);
+            self.outputs.calls.extend(calls);
         }
 
         self.view.storage.progress.applied = report.index;

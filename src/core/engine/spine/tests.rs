@@ -26,7 +26,7 @@ use crate::storage::repair_log::RepairLog;
 use crate::storage::reports::{AppliedReport, StorageReport, StoreSize};
 use crate::storage::watch_feed::EventBatch;
 use crate::storage::{Host, SmallFile};
-use crate::{MemberTable, Proposer, Request};
+use crate::{MemberTable, Proposer, Request, Work};
 
 const ME: NodeId = NodeId(1);
 const OTHERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
@@ -413,6 +413,24 @@ fn applied_report() -> StorageReport {
         members: None,
         tokens: None,
     }))
+}
+
+#[test]
+fn a_small_compaction_does_not_read_a_large_store() {
+    let (mut state, _) = one_of_three();
+    let mut starts_hash = |revision| {
+        let StorageReport::Applied(mut report) = applied_report() else { unreachable!() };
+        report.revision = revision;
+        report.compacted = revision;
+        report.compaction = Some(revision);
+        report.size.database.used_bytes = 30 << 20;
+
+        state.handle_report(StorageReport::Applied(report)).unwrap();
+        state.outputs.calls.drain(..).any(|call| matches!(call.work, Work::HashKeys(_)))
+    };
+
+    assert!(!starts_hash(Revision(4000)));
+    assert!(starts_hash(Revision(4100)));
 }
 
 fn starts_flush(state: &mut Engine, report: StorageReport) -> bool {

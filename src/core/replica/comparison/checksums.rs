@@ -36,7 +36,7 @@ pub(super) enum Match {
 pub(super) struct Checksums {
     /// Oldest first.
     applied: Vec<Checkpoint>,
-    /// The checksum of all keys at the last compaction, if this process has computed it.
+    /// The last checksum of all keys that this process has computed at a compaction.
     pub(super) keys: Option<(DigestScope, u32)>,
 }
 

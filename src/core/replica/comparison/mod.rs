@@ -5,7 +5,7 @@
 //!
 //! - A running checksum covers every change that a store has ever made. It costs nothing, and once
 //!   two members differ, they differ at every later entry.
-//! - The checksum of all keys, at each compaction, also finds data that has changed since.
+//! - The checksum of all keys, at a compaction, also finds data that has changed since.
 //!
 //! **Repair needs evidence.** Both sides of a mismatch check their own stores. A store that fails
 //! is repaired as damaged, and no longer counts here. A store that passes is replaced only if at
@@ -66,7 +66,7 @@ struct Peer {
     differs_from: Option<Index>,
     /// The difference is in the entries, not only in their results.
     has_other_entries: bool,
-    /// As of this member's last compaction.
+    /// As of the last compaction at which this member has hashed its keys.
     has_same_keys: Option<bool>,
 }
 
