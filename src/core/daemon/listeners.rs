@@ -22,6 +22,7 @@ use super::error::ServeError;
 use super::https::{self, ProvidedCert};
 use super::readiness::{report_ready, until_ready};
 use super::reload::{self, ReloadableParts};
+use super::resources::return_free_pages_after;
 use super::service_status::ServiceStatus;
 use super::shutdown::{Cause, Shutdown};
 use super::signals::StopSignal;
@@ -259,5 +260,5 @@ async fn serve_clients(
     for listener in listeners {
         server.open(listener);
     }
-    server.run(stop.triggered()).await;
+    future::or(server.run(stop.triggered()), return_free_pages_after(server.many_closed())).await;
 }

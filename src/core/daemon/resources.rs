@@ -74,8 +74,8 @@ pub fn return_free_pages() {
     let _ = unsafe { libc::malloc_trim(0) };
 }
 
-/// Returns free heap pages shortly after each signal. A burst of requests leaves free blocks in the
-/// middle of the heap, and glibc only shrinks a heap at its end.
+/// Returns free heap pages shortly after each signal. A burst of requests or connections leaves
+/// free blocks in the middle of the heap, and glibc only shrinks a heap at its end.
 pub async fn return_free_pages_after(work_done: Rc<Signal>) {
     loop {
         work_done.notified().await;

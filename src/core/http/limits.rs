@@ -88,6 +88,10 @@ impl Default for Limits {
     }
 }
 
+/// The number of connections must fall by this much before the server reports it. Clients that
+/// connect for each request stay below it, and so few connections have used little memory.
+pub(super) const CLOSED_CONNECTIONS_MIN: usize = 16;
+
 /// The most headers in a request. Browsers send about twenty.
 pub(super) const HEADERS_MAX: usize = 100;
 

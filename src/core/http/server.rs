@@ -13,7 +13,7 @@ use futures_lite::future::{or, yield_now};
 use smol::{LocalExecutor, Task};
 use socket2::Socket;
 use solder_base::logging::RateLimit;
-use solder_base::signal::within;
+use solder_base::signal::{Signal, within};
 use solder_base::system::ListenAddress;
 use solder_base::tls::CertificateFilter;
 
@@ -67,6 +67,11 @@ impl HttpServer {
     /// Stops accepting connections on this address. Existing connections stay open.
     pub fn close(&self, address: &ListenAddress) {
         drop(self.accepting.borrow_mut().remove(address));
+    }
+
+    /// Raised whenever the number of connections has fallen so far that much memory may be free.
+    pub fn many_closed(&self) -> Rc<Signal> {
+        self.shared.many_closed.clone()
     }
 
     /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and

@@ -28,7 +28,8 @@ use solder_base::signal::{Signal, within};
 use super::BodyError;
 use super::guard::OriginGuard;
 use super::limits::{
-    BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, Limits, Options, Traffic, UNSENT_BYTES_EXEMPT,
+    BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, CLOSED_CONNECTIONS_MIN, Limits, Options, Traffic,
+    UNSENT_BYTES_EXEMPT,
 };
 use super::pool::BufferPool;
 use super::reserve::Reserve;
@@ -64,6 +65,9 @@ pub(super) struct ServerState {
     running: (Sender<()>, Receiver<()>),
     pub sweeper: SweepSchedule,
     pub all_closed: Signal,
+    pub many_closed: Rc<Signal>,
+    /// The most open connections since `many_closed` was last raised.
+    sockets_peak: Cell<usize>,
 }
 
 impl ServerState {
@@ -87,6 +91,8 @@ impl ServerState {
             running: unbounded(),
             sweeper: SweepSchedule::new(),
             all_closed: Signal::new(),
+            many_closed: Rc::default(),
+            sockets_peak: Cell::new(0),
         }
     }
 
@@ -110,7 +116,10 @@ impl ServerState {
     pub(super) fn register(&self, socket: &Rc<ClientSocket>) -> u64 {
         let id = self.next_id.get();
         self.next_id.set(id + 1);
-        self.sockets.borrow_mut().insert(id, socket.clone());
+
+        let mut sockets = self.sockets.borrow_mut();
+        sockets.insert(id, socket.clone());
+        self.sockets_peak.update(|peak| peak.max(sockets.len()));
         id
     }
 
@@ -126,6 +135,10 @@ impl ServerState {
         sockets.remove(&id);
         if sockets.is_empty() {
             self.all_closed.notify();
+        }
+        if sockets.len() + CLOSED_CONNECTIONS_MIN <= self.sockets_peak.get() {
+            self.sockets_peak.set(sockets.len());
+            self.many_closed.notify();
         }
     }
 
