@@ -164,10 +164,15 @@ impl DeviceFeed {
 
         // The stream ends if a user loses a device, so that the web UI does not keep showing it.
         for device in all.devices.iter().filter(|_| caller.user().is_some()) {
-            let key = format!("{DEVICES}{device}");
-            if readable.contains(api, &device.to_string()) {
-                api.require(caller, Need::Read(KeyRange::single(key.as_bytes()))).await?;
-            }
+            // The stream holds each distinct need, so it needs a whole board where it can.
+            let range = if readable.contains(api, &device.board) {
+                KeyRange::prefix(format!("{DEVICES}{}/", device.board).as_bytes())
+            } else if readable.contains(api, &device.to_string()) {
+                KeyRange::single(format!("{DEVICES}{device}").as_bytes())
+            } else {
+                continue;
+            };
+            api.require(caller, Need::Read(range)).await?;
         }
 
         let switching = match caller.access_token() {
