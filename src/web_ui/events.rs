@@ -41,8 +41,6 @@ use solder_api::status::TaskFailure;
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, Revision, hex};
 use solder_client::rpc::Condition;
-#[cfg(feature = "gpio")]
-use solder_device_logic::ChangeSet;
 use solder_engine::WatchMessage;
 use solder_event_loop::WatchStream;
 use solder_http::Backpressure;
@@ -146,7 +144,7 @@ struct EventStream<'a, 'x> {
 enum UiWakeup {
     Disconnected,
     #[cfg(feature = "gpio")]
-    Devices(ChangeSet),
+    Devices,
     Services,
     Keys(Result<WatchMessage, Error>),
     PeersPolled,
@@ -261,7 +259,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
                 }
                 UiWakeup::Services => self.update_services().await?,
                 #[cfg(feature = "gpio")]
-                UiWakeup::Devices(changed) => self.update_devices(changed).await?,
+                UiWakeup::Devices => self.update_devices().await?,
                 UiWakeup::PeersPolled => self.refresh_at = Instant::now(),
                 UiWakeup::TimerFired => self.on_timer().await?,
             }
@@ -282,7 +280,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
             }
         };
         #[cfg(feature = "gpio")]
-        let part_change = part_change.or(async { UiWakeup::Devices(self.devices.changed().await) });
+        let part_change = part_change.or(returning(self.devices.changed(), UiWakeup::Devices));
         let timer = returning(Timer::at(deadline), UiWakeup::TimerFired);
 
         // If several are ready, the first in this order wins.
@@ -399,11 +397,11 @@ impl EventStream<'_, '_> {
     /// A device's new state does not queue behind lists. It is sent as one chunk, so that the
     /// server's limit on unsent data covers all of it.
     #[cfg(feature = "gpio")]
-    async fn update_devices(&mut self, changed: ChangeSet) -> HandlerResult {
+    async fn update_devices(&mut self) -> HandlerResult {
         Timer::after(BATCH_WINDOW).await;
         self.backpressure.wait().await;
 
-        let events = encode_events(self.devices.drain(self.api, changed));
+        let events = encode_events(self.devices.drain(self.api));
         self.sent_at = Instant::now();
         Ok(self.exchange.chunk(events.as_bytes()).await?)
     }

@@ -268,6 +268,41 @@ fn a_cut_off_board_knows_only_its_own_devices() {
 
 #[test]
 #[ignore = "slow"]
+fn stalled_watches_share_their_state_and_return_their_memory() {
+    const DEVICES: usize = 1000;
+    const WATCHES: u64 = 100;
+    /// A chunk of events, a pointer for each device, and the connection itself.
+    const WATCH_BYTES_MAX: u64 = 64 << 10;
+
+    let switches = (0..DEVICES).map(|number| format!("[devices.switch{number}]\nvirtual = true\n"));
+    let board = start_board(&(config() + &switches.collect::<String>()));
+    let memory = || board.server.usage().anonymous_bytes().unwrap();
+    wait::until("all devices are published", || {
+        board.http("GET", "/kv/devices/m0/switch999", "").status == 200
+    });
+
+    // The first watch loads the devices, which all further watches share.
+    let _first = Watch::synced(&board.server);
+    let before = memory();
+
+    let open = |_| {
+        let connection = Connection::open_with_small_buffer(board.server.address()).unwrap();
+        let mut watch = Watch::open(connection, "/devices?watch", &[]);
+        watch.expect(&["reset", "m0/button off"]);
+        watch
+    };
+    let mut stalled = Vec::from_iter((0..WATCHES).map(open));
+    // All watches take turns, so the others have filled their sockets when this one has finished.
+    let _last = Watch::synced(&board.server);
+    let growth = memory().saturating_sub(before);
+    assert!(growth < WATCHES * WATCH_BYTES_MAX, "{} bytes for each watch", growth / WATCHES);
+
+    stalled.clear();
+    wait::until("most of the memory has returned", || memory() <= before + growth / 3);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_slow_reader_skips_to_the_newest_state() {
     // Together, the events exceed what the kernel buffers for a socket.
     const CHANGES: usize = 100;

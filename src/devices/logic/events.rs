@@ -9,10 +9,11 @@
 //! - A press can end before the client's turn comes. It is restored from the report's count.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
 use std::time::Duration;
 
-use crate::{DeviceName, DeviceRegistry, DeviceState, Health, Level};
+use crate::summary::{DeviceSummary, SwitchState};
+use crate::{ChangeLog, DeviceName, DeviceRegistry, DeviceState, Level};
 
 /// Longer than a command normally takes, also if it runs a program on another board.
 const COMMAND_TIME: Duration = Duration::from_secs(2);
@@ -26,30 +27,14 @@ pub enum DeviceEvent {
     Delete,
 }
 
-/// What one client knows. It needs a few words for each device, however far the client is behind.
+/// What one client knows. It needs a pointer for each device, however far the client is behind.
 #[derive(Default)]
 pub struct EventFilter {
-    known: BTreeMap<DeviceName, KnownState>,
+    /// The state in each device's last event, sorted by device. Clients that have received the same
+    /// state share its summary.
+    known: Vec<Rc<DeviceSummary>>,
     /// The devices whose `wanted` is held back, and until when.
-    held: BTreeMap<DeviceName, Duration>,
-}
-
-/// A summary of a device's last event. Hashes stand for texts, which can be long.
-struct KnownState {
-    whole: u64,
-    /// The fields `state` and `health`.
-    reading: u64,
-    has_wanted: bool,
-    switch: Option<SwitchState>,
-}
-
-/// A healthy device that is either on or off.
-#[derive(Clone, Copy)]
-struct SwitchState {
-    is_on: bool,
-    presses: u64,
-    /// See `Report::late`.
-    series: u64,
+    held: BTreeMap<Rc<DeviceName>, Duration>,
 }
 
 impl EventFilter {
@@ -58,76 +43,63 @@ impl EventFilter {
         &mut self,
         now: Duration,
         name: &DeviceName,
+        log: &ChangeLog,
         registry: &DeviceRegistry,
     ) -> Vec<DeviceEvent> {
         let held_until = self.held.remove(name).unwrap_or(now + COMMAND_TIME);
-        let Some(state) = registry.state(name) else {
-            return Vec::from_iter(self.known.remove(name).map(|_| DeviceEvent::Delete));
-        };
-
-        let current = KnownState::new(name, &state, registry);
-        let Some(known) = self.known.get_mut(name) else {
-            self.known.insert(name.clone(), current);
-            return vec![DeviceEvent::Put(Box::new(state))];
+        let position = self.known.binary_search_by(|known| (*known.device).cmp(name));
+        let (known, current) = match (position, log.summary(name, registry)) {
+            (Ok(index), Some(current)) => (&mut self.known[index], current),
+            (Ok(index), None) => {
+                self.known.remove(index);
+                return vec![DeviceEvent::Delete];
+            }
+            (Err(index), Some(current)) => {
+                self.known.insert(index, current);
+                return puts(name, &[], registry);
+            }
+            (Err(_), None) => return Vec::new(),
         };
 
         let missed = missed_levels(known.switch, current.switch);
         if missed.is_empty() && known.reading == current.reading {
-            known.switch = current.switch;
             if known.whole == current.whole {
+                *known = current;
                 return Vec::new();
             }
             if current.has_wanted && !known.has_wanted && now < held_until {
-                self.held.insert(name.clone(), held_until);
+                Rc::make_mut(known).switch = current.switch;
+                self.held.insert(current.device.clone(), held_until);
                 return Vec::new();
             }
         }
-        *known = current;
 
-        let mut events = Vec::new();
-        for level in missed {
-            let earlier = DeviceState { state: level.to_string(), ..state.clone() };
-            events.push(DeviceEvent::Put(Box::new(earlier)));
-        }
-        events.push(DeviceEvent::Put(Box::new(state)));
-        events
+        *known = current;
+        puts(name, &missed, registry)
     }
 
     /// Returns the device that next needs an `update` even if it does not change, and when.
-    pub fn next_update(&self) -> Option<(&DeviceName, Duration)> {
+    pub fn next_update(&self) -> Option<(&Rc<DeviceName>, Duration)> {
         self.held.iter().map(|(name, &until)| (name, until)).min_by_key(|&(_, until)| until)
     }
 
     /// The devices that exist, as far as the client knows.
     pub fn devices(&self) -> impl Iterator<Item = &DeviceName> {
-        self.known.keys()
+        self.known.iter().map(|known| &*known.device)
     }
 }
 
-impl KnownState {
-    fn new(name: &DeviceName, state: &DeviceState, registry: &DeviceRegistry) -> KnownState {
-        // The state has fields that clients do not see, so only its JSON can be compared.
-        let json = serde_json::to_vec(state).expect("strings and numbers always serialize");
-        KnownState {
-            whole: hash(json),
-            reading: hash((&state.state, state.health as u8)),
-            has_wanted: state.wanted.is_some(),
-            switch: SwitchState::new(name, state, registry),
-        }
-    }
-}
+/// Returns an event for each missed level, and then one for the device's current state.
+fn puts(name: &DeviceName, missed: &[Level], registry: &DeviceRegistry) -> Vec<DeviceEvent> {
+    let Some(state) = registry.state(name) else { return Vec::new() };
 
-impl SwitchState {
-    fn new(name: &DeviceName, state: &DeviceState, registry: &DeviceRegistry) -> Option<Self> {
-        let is_on = match state.level()? {
-            _ if state.health != Health::Healthy => return None,
-            // The count does not say which level a dimmer had in between.
-            _ if state.dims => return None,
-            level => level.is_on(),
-        };
-        let report = registry.report(name)?;
-        Some(SwitchState { is_on, presses: report.presses, series: report.late })
+    let mut events = Vec::new();
+    for level in missed {
+        let earlier = DeviceState { state: level.to_string(), ..state.clone() };
+        events.push(DeviceEvent::Put(Box::new(earlier)));
     }
+    events.push(DeviceEvent::Put(Box::new(state)));
+    events
 }
 
 /// Returns the levels that a switch has had between two states. The presses during an outage are
@@ -154,12 +126,6 @@ fn missed_levels(before: Option<SwitchState>, after: Option<SwitchState>) -> Vec
     levels
 }
 
-fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
-}
-
 #[cfg(test)]
 mod tests {
     use solder_base::types::Revision;
@@ -171,6 +137,7 @@ mod tests {
     /// A client of the device `hall/lamp`, which starts off.
     struct Client {
         registry: DeviceRegistry,
+        log: ChangeLog,
         filter: EventFilter,
         now: Duration,
     }
@@ -191,8 +158,12 @@ mod tests {
     impl Client {
         fn new() -> Client {
             let registry = DeviceRegistry::new(Some("hall"));
-            let mut client =
-                Client { registry, filter: EventFilter::default(), now: Duration::ZERO };
+            let mut client = Client {
+                registry,
+                log: ChangeLog::default(),
+                filter: EventFilter::default(),
+                now: Duration::ZERO,
+            };
             assert_eq!(client.receive(report("off", 0)), "off");
             client
         }
@@ -214,7 +185,8 @@ mod tests {
                 DeviceEvent::Put(state) => state.state,
                 DeviceEvent::Delete => "deleted".to_owned(),
             };
-            let events = self.filter.update(self.now, &lamp(), &self.registry);
+            self.log.record(self.registry.take_changed(), &self.registry);
+            let events = self.filter.update(self.now, &lamp(), &self.log, &self.registry);
             events.into_iter().map(describe).collect::<Vec<_>>().join(" ")
         }
     }
@@ -253,7 +225,7 @@ mod tests {
         assert_eq!(client.filter.next_update(), None);
 
         assert_eq!(client.write_command(9), "");
-        assert_eq!(client.filter.next_update(), Some((&lamp(), COMMAND_TIME)));
+        assert_eq!(client.filter.next_update(), Some((&Rc::new(lamp()), COMMAND_TIME)));
         client.now = COMMAND_TIME;
         assert_eq!(client.events(), "wanted");
         assert_eq!(client.filter.next_update(), None);
@@ -269,11 +241,25 @@ mod tests {
     }
 
     #[test]
+    fn clients_share_the_summary_of_a_state() {
+        let mut client = Client::new();
+        let mut other = EventFilter::default();
+
+        other.update(client.now, &lamp(), &client.log, &client.registry);
+        assert!(Rc::ptr_eq(&client.filter.known[0], &other.known[0]));
+
+        // The other client falls behind, and still gets the press.
+        assert_eq!(client.receive(report("off", 1)), "on off");
+        assert_eq!(other.update(client.now, &lamp(), &client.log, &client.registry).len(), 2);
+        assert!(Rc::ptr_eq(&client.filter.known[0], &other.known[0]));
+    }
+
+    #[test]
     fn the_time_of_a_report_is_no_change() {
         let mut client = Client::new();
-        client.registry.take_changed();
 
-        client.receive(Report { time: "2026-01-01T00:00:01Z".into(), ..report("off", 0) });
+        let later = Report { time: "2026-01-01T00:00:01Z".into(), ..report("off", 0) };
+        client.registry.set_local_reports(Changes::complete([("lamp".to_owned(), later)].into()));
         assert!(client.registry.take_changed().is_empty());
     }
 }

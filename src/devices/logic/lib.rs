@@ -41,6 +41,7 @@ mod automation_error;
 mod bugs;
 mod calendar;
 pub mod call;
+mod change_log;
 mod command;
 mod comparison;
 mod condition;
@@ -71,6 +72,7 @@ mod schedule;
 mod sentence;
 mod shared;
 mod state;
+mod summary;
 mod sun;
 mod suspicion;
 #[cfg(test)]
@@ -87,6 +89,7 @@ pub use self::automation::{Automation, AutomationStatus, AutomationStatuses, For
 pub use self::automation_error::AutomationError;
 pub use self::bugs::{DeviceBug, DeviceBugs};
 pub use self::calendar::Calendar;
+pub use self::change_log::{ChangeLog, LogPosition};
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
 pub use self::comparison::{Bound, Comparison};
 pub use self::condition::{ConditionTimer, RuleCondition, Test};

@@ -28,7 +28,7 @@ use solder_base::time_slice::TimeSlice;
 use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
 use solder_device_logic::controller::{Changes, Cursor};
 use solder_device_logic::{
-    ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, KeyRow, Report,
+    ChangeLog, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, KeyRow, LogPosition, Report,
 };
 use solder_member::Cluster;
 use solder_mvcc::store::RevRecord;
@@ -55,7 +55,9 @@ pub(super) struct ViewState {
     history: HistoryRecorder,
     /// The cached registry. `None` before the first read, and while there are no subscribers.
     registry: RefCell<Option<DeviceRegistry>>,
-    subscribers: RefCell<Vec<Weak<PendingChanges>>>,
+    /// The changes of the cached registry.
+    changes: RefCell<ChangeLog>,
+    subscribers: RefCell<Vec<Weak<Subscriber>>>,
     /// Raised when a subscriber is added or dropped, or when the agent is set.
     wake: Signal,
     /// Callers of `read_own` take turns, or the agent could build a registry for each at once.
@@ -99,12 +101,9 @@ enum CacheUpdate {
     Refresh(Changes<Report>),
 }
 
-/// The changes that a subscriber has not consumed yet.
 #[derive(Default)]
-struct PendingChanges {
-    changed: RefCell<ChangeSet>,
-    /// `Subscription::changed` has returned an empty batch, which it does at most once.
-    has_first_batch: Cell<bool>,
+struct Subscriber {
+    position: RefCell<LogPosition>,
     signal: Signal,
 }
 
@@ -115,6 +114,7 @@ impl View {
             agent: OnceCell::new(),
             history,
             registry: RefCell::default(),
+            changes: RefCell::default(),
             subscribers: RefCell::default(),
             wake: Signal::new(),
             own_turn: Budget::new(1),
@@ -303,13 +303,10 @@ impl View {
 
     /// Subscribes to all changes from now on. The first batch of changes includes all devices.
     pub fn subscribe(&self) -> Subscription {
-        let pending = Rc::new(PendingChanges::default());
-        self.0.subscribers.borrow_mut().push(Rc::downgrade(&pending));
+        let subscriber = Rc::new(Subscriber::default());
+        self.0.subscribers.borrow_mut().push(Rc::downgrade(&subscriber));
         self.0.wake.notify();
-
-        let subscription = Subscription { view: self.clone(), pending };
-        subscription.mark_all_changed();
-        subscription
+        Subscription { view: self.clone(), subscriber }
     }
 
     /// Serves subscribers until it is dropped.
@@ -317,6 +314,7 @@ impl View {
         loop {
             while !self.has_subscribers() {
                 self.0.registry.take();
+                self.0.changes.take();
                 self.0.wake.notified().await;
             }
 
@@ -336,10 +334,7 @@ impl View {
             if let Some(registry) = self.0.registry.borrow_mut().as_mut() {
                 let is_current = false;
                 self.refresh(registry, reports, is_current);
-                let changed = registry.take_changed();
-                if !changed.is_empty() {
-                    self.notify(&changed);
-                }
+                self.record_changes(registry);
             }
             agent_changed(agent_changes.as_ref()).await;
         }
@@ -402,10 +397,9 @@ impl View {
                 return Ok(());
             }
 
-            let Some(changed) = self.update_cache(update, &mut facts) else { return Ok(()) };
-            if !changed.is_empty() {
-                self.notify(&changed);
-            }
+            let mut cache = self.0.registry.borrow_mut();
+            let Some(registry) = cache.as_mut() else { return Ok(()) };
+            self.update_cache(registry, update, &mut facts);
         }
     }
 
@@ -413,25 +407,24 @@ impl View {
     async fn load_cache(&self, rows: Vec<RevRecord>) -> ClusterFacts {
         let is_current = self.cluster().is_current();
         let cached = self.0.registry.take();
-        // Some of the cached devices may no longer exist.
-        let mut changed = cached.as_ref().map(all_changed).unwrap_or_default();
         let mut registry = self.build_registry(rows, cached, is_current, None).await;
         let facts = ClusterFacts { is_current, ..ClusterFacts::read(self.cluster()) };
 
         // Everything counts as changed, so discard the registry's own record of changes.
         registry.take_changed();
-        changed.merge(all_changed(&registry));
+        self.0.changes.borrow_mut().record_rebuild(&registry);
+        self.notify(&registry);
         *self.0.registry.borrow_mut() = Some(registry);
-        self.notify(&changed);
 
         facts
     }
 
-    /// Returns what the update has changed, or `None` if all keys must be read again.
-    fn update_cache(&self, update: CacheUpdate, facts: &mut ClusterFacts) -> Option<ChangeSet> {
-        let mut cache = self.0.registry.borrow_mut();
-        let registry = cache.as_mut()?;
-
+    fn update_cache(
+        &self,
+        registry: &mut DeviceRegistry,
+        update: CacheUpdate,
+        facts: &mut ClusterFacts,
+    ) {
         match update {
             CacheUpdate::Keys(rows) => {
                 for row in &rows {
@@ -443,14 +436,25 @@ impl View {
                 self.refresh(registry, reports, facts.is_current);
             }
         }
-        Some(registry.take_changed())
+        self.record_changes(registry);
     }
 
-    fn notify(&self, changed: &ChangeSet) {
+    fn record_changes(&self, registry: &mut DeviceRegistry) {
+        let changed = registry.take_changed();
+        if !changed.is_empty() {
+            self.0.changes.borrow_mut().record(changed, registry);
+            self.notify(registry);
+        }
+    }
+
+    /// Wakes the subscribers, and forgets the removals that all of them have seen.
+    fn notify(&self, registry: &DeviceRegistry) {
+        let mut seen_by_all = u64::MAX;
         for subscriber in self.0.subscribers.borrow().iter().filter_map(Weak::upgrade) {
-            subscriber.changed.borrow_mut().merge(changed.clone());
+            seen_by_all = seen_by_all.min(subscriber.position.borrow().seen_version());
             subscriber.signal.notify();
         }
+        self.0.changes.borrow_mut().forget_removals(seen_by_all, registry);
     }
 }
 
@@ -463,36 +467,27 @@ async fn agent_changed(changes: Option<&Receiver<()>>) {
     }
 }
 
-fn all_changed(registry: &DeviceRegistry) -> ChangeSet {
-    ChangeSet {
-        devices: registry.devices().map(|(name, _)| name).collect(),
-        boards: registry.boards().map(|(name, _)| name.to_owned()).collect(),
-        has_edits: true,
-    }
-}
-
 /// A subscription to device changes. Dropping it unsubscribes.
 pub struct Subscription {
     view: View,
-    pending: Rc<PendingChanges>,
+    subscriber: Rc<Subscriber>,
 }
 
 impl Subscription {
-    /// Waits until something has changed since the last call. Cancel-safe.
-    pub async fn changed(&mut self) -> ChangeSet {
-        loop {
-            self.pending.signal.notified().await;
-            let changed = self.take_changes();
-            if !changed.is_empty() {
-                return changed;
-            }
-
-            // Return one empty batch, so that the caller does not wait if there are no devices.
-            if !self.pending.has_first_batch.get() {
-                self.pending.has_first_batch.set(true);
-                return changed;
-            }
+    /// Waits until there is a registry, and it has changes that this subscriber has not taken. The
+    /// first read counts as a change, even if there are no devices. Cancel-safe.
+    pub async fn wait_for_changes(&self) {
+        while self.registry().is_none()
+            || !self.change_log().has_changes(&self.subscriber.position.borrow())
+        {
+            self.subscriber.signal.notified().await;
         }
+    }
+
+    /// Waits for changes, and takes them. Cancel-safe.
+    pub async fn changed(&mut self) -> ChangeSet {
+        self.wait_for_changes().await;
+        self.take_changes()
     }
 
     /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the
@@ -501,17 +496,25 @@ impl Subscription {
         within(LOAD_TIMEOUT, self.changed()).await.unwrap_or_default()
     }
 
-    /// Makes the next batch include all devices. Without a registry, it does so anyway.
-    pub fn mark_all_changed(&self) {
-        if let Some(registry) = self.registry() {
-            self.pending.changed.borrow_mut().merge(all_changed(&registry));
-            self.pending.signal.notify();
-        }
+    /// Makes the next batch include all devices.
+    pub fn mark_all_changed(&mut self) {
+        self.subscriber.position.take();
     }
 
-    /// What has changed since the last call.
+    /// What has changed since the last call. Without a registry, the changes stay for a later call.
     pub fn take_changes(&self) -> ChangeSet {
-        self.pending.changed.take()
+        let Some(registry) = self.registry() else { return ChangeSet::default() };
+        self.change_log().take(&mut self.subscriber.position.borrow_mut(), &registry)
+    }
+
+    /// Takes one changed device. See [`ChangeLog::next_device`].
+    pub fn next_device(&self) -> Option<Rc<DeviceName>> {
+        self.change_log().next_device(&mut self.subscriber.position.borrow_mut())
+    }
+
+    /// Do not hold the borrow across an `await`.
+    pub fn change_log(&self) -> Ref<'_, ChangeLog> {
+        self.view.0.changes.borrow()
     }
 
     /// Borrows the current registry, or returns `None` before the first read. Do not hold the

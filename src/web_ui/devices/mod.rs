@@ -197,18 +197,18 @@ impl DeviceFeed {
         Ok(split_into_events(&items, is_full_list))
     }
 
-    /// Waits for a change. Cancel-safe.
-    pub(crate) async fn changed(&mut self) -> ChangeSet {
-        match &mut self.source {
-            Some(source) => source.subscription.changed().await,
+    /// Waits until `drain` should be called. Cancel-safe.
+    pub(crate) async fn changed(&self) {
+        match &self.source {
+            Some(source) => source.subscription.wait_for_changes().await,
             None => future::pending().await,
         }
     }
 
-    /// Returns the events for `changed` and for all changes since.
-    pub(crate) fn drain(&mut self, api: &Api, mut changed: ChangeSet) -> Vec<SseEvent> {
+    /// Returns the events for all changes since the last call.
+    pub(crate) fn drain(&mut self, api: &Api) -> Vec<SseEvent> {
         let Some(source) = &mut self.source else { return Vec::new() };
-        changed.merge(source.subscription.take_changes());
+        let mut changed = source.subscription.take_changes();
         source.update_limit_inputs(&mut changed);
 
         let is_full_list = false;

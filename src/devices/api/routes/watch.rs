@@ -18,12 +18,12 @@
 //! with `delete` if the device does not exist. Events have no ID, because this board's own devices
 //! change without a revision. A client that reconnects gets all states again.
 //!
-//! Nothing is queued. The view's subscription collects the names of the changed devices, and their
-//! events are encoded when the client can take them. [`EventFilter`] decides what is an event.
+//! Nothing is queued. A watch has a position in the view's change log, which all watches share, and
+//! encodes events when the client can take them. [`EventFilter`] decides what is an event.
 
-use std::collections::BTreeSet;
-use std::future;
+use std::rc::Rc;
 use std::time::Instant;
+use std::{future, mem};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
@@ -32,7 +32,7 @@ use solder_api::codec::event_stream::{self, KEEP_ALIVE};
 use solder_api::codec::text::json_text;
 use solder_base::signal::{returning, within};
 use solder_base::time_slice::TimeSlice;
-use solder_device_logic::{ChangeSet, DeviceEvent, DeviceName, DeviceState, EventFilter};
+use solder_device_logic::{DeviceEvent, DeviceName, DeviceState, EventFilter};
 use solder_device_runtime::{Subscription, parse_device_name};
 use solder_http::Closed;
 
@@ -70,7 +70,6 @@ pub(super) async fn serve(
         auth_revision,
         only,
         subscription: view.subscribe(),
-        changed: BTreeSet::new(),
         filter: EventFilter::default(),
         is_synced: false,
         started_at: now,
@@ -104,8 +103,6 @@ struct DeviceWatch<'a> {
     /// `None`: all devices.
     only: Option<DeviceName>,
     subscription: Subscription,
-    /// The devices that may have an event.
-    changed: BTreeSet<DeviceName>,
     filter: EventFilter,
     /// The first state of each device has been sent.
     is_synced: bool,
@@ -116,7 +113,8 @@ struct DeviceWatch<'a> {
 enum Wakeup {
     Disconnected,
     RolesChanged,
-    DevicesChanged(ChangeSet),
+    HoldEnded(Rc<DeviceName>),
+    DevicesChanged,
     TimerFired,
 }
 
@@ -137,13 +135,11 @@ impl DeviceWatch<'_> {
                     // More devices may be readable now.
                     self.subscription.mark_all_changed();
                 }
-                Wakeup::DevicesChanged(changes) => {
-                    self.changed.extend(changes.devices);
-                    let is_complete = self.send_changes(exchange).await?;
-                    if is_complete && !self.is_synced {
-                        self.finish_sync(exchange).await?;
-                    }
+                Wakeup::HoldEnded(device) => {
+                    let events = self.encode_events(&device);
+                    self.send(exchange, &events).await?;
                 }
+                Wakeup::DevicesChanged => self.send_changes(exchange).await?,
                 Wakeup::TimerFired => {}
             }
 
@@ -167,10 +163,10 @@ impl DeviceWatch<'_> {
             let next = self.filter.next_update().filter(|_| has_registry);
             let Some((device, at)) = next else { return future::pending().await };
             Timer::at(self.started_at + at).await;
-            let devices = [device.clone()].into();
-            Wakeup::DevicesChanged(ChangeSet { devices, ..ChangeSet::default() })
+            Wakeup::HoldEnded(device.clone())
         };
-        let devices_changed = async { Wakeup::DevicesChanged(self.subscription.changed().await) };
+        let devices_changed =
+            returning(self.subscription.wait_for_changes(), Wakeup::DevicesChanged);
 
         returning(exchange.closed(), Wakeup::Disconnected)
             .or(roles_changed)
@@ -188,39 +184,39 @@ impl DeviceWatch<'_> {
         self.filter.devices().chain(&self.only).any(|device| !self.may_read(device))
     }
 
-    /// Sends the events of the changed devices. Returns false if some must wait for the view.
-    async fn send_changes(&mut self, exchange: &mut Exchange<'_>) -> Result<bool, Closed> {
+    /// Sends the events of one round of changed devices. Stops early if the view loses its states.
+    async fn send_changes(&mut self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let mut slice = TimeSlice::start();
-        loop {
-            let Some(events) = self.next_chunk(&slice) else { return Ok(false) };
-            if !events.is_empty() {
-                self.send(exchange, &events).await?;
-            }
-            if self.changed.is_empty() {
-                return Ok(true);
-            }
-            slice.yield_if_over().await;
-        }
-    }
-
-    /// Encodes the events of some changed devices. Returns `None` while the view has no states.
-    fn next_chunk(&mut self, slice: &TimeSlice) -> Option<String> {
-        let registry = self.subscription.registry()?;
-        let now = self.started_at.elapsed();
-
         let mut events = String::new();
-        while let Some(device) = self.changed.pop_first() {
-            let is_selected = self.only.as_ref().is_none_or(|only| *only == device);
-            if is_selected && self.may_read(&device) {
-                for event in self.filter.update(now, &device, &registry) {
-                    events += &encode_event(&device, &event);
+        while let Some(device) = self.subscription.next_device() {
+            events += &self.encode_events(&device);
+            if events.len() >= CHUNK_BYTES || slice.is_over() {
+                self.send(exchange, &mem::take(&mut events)).await?;
+                slice.yield_if_over().await;
+                if self.subscription.registry().is_none() {
+                    return Ok(());
                 }
             }
-            if events.len() >= CHUNK_BYTES || slice.is_over() {
-                break;
-            }
         }
-        Some(events)
+
+        self.send(exchange, &events).await?;
+        if !self.is_synced {
+            self.finish_sync(exchange).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the events of a device that may have changed, if they are for this client.
+    fn encode_events(&mut self, device: &DeviceName) -> String {
+        let is_selected = self.only.as_ref().is_none_or(|only| only == device);
+        if !is_selected || !self.may_read(device) {
+            return String::new();
+        }
+
+        let Some(registry) = self.subscription.registry() else { return String::new() };
+        let log = self.subscription.change_log();
+        let events = self.filter.update(self.started_at.elapsed(), device, &log, &registry);
+        events.iter().map(|event| encode_event(device, event)).collect()
     }
 
     async fn finish_sync(&mut self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
@@ -234,6 +230,10 @@ impl DeviceWatch<'_> {
     }
 
     async fn send(&mut self, exchange: &mut Exchange<'_>, text: &str) -> Result<(), Closed> {
+        if text.is_empty() {
+            return Ok(());
+        }
+
         exchange.chunk(text.as_bytes()).await?;
         self.sent_at = Instant::now();
         exchange.backpressure().wait().await;

@@ -68,6 +68,15 @@ impl DeviceRegistry {
             .filter_map(|name| self.state(&name).map(|state| (name, state)))
     }
 
+    pub(crate) fn has_board(&self, board: &str) -> bool {
+        self.boards.contains_key(board)
+    }
+
+    /// Tells whether [`DeviceRegistry::state`] returns a state, without the cost of building it.
+    pub(crate) fn contains(&self, name: &DeviceName) -> bool {
+        self.kind_of(name).is_some()
+    }
+
     /// Returns `None` if the device does not exist or was removed.
     pub fn state(&self, name: &DeviceName) -> Option<DeviceState> {
         let board = self.member_board(&name.board)?;
