@@ -10,13 +10,13 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use solder_api::codec::text::json_text;
 use solder_api::overview::boards::BoardsSnapshot;
-use solder_api::overview::status_with;
+use solder_api::overview::conditions_with;
 use solder_api::status::{BoardStatus, ClusterInfo, ClusterStatus, is_board_offline};
 use solder_client::rpc::Condition;
 
 use super::{Api, Caller};
 
-/// A summary reads all devices and services. The pause after it is this many times as long as the
+/// A summary reads all devices, and the services that have a problem. The pause after it is this many times as long as the
 /// summary took, so that an open web UI uses little of a small board's time.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -68,7 +68,7 @@ impl BoardFeed {
 
         let started = Instant::now();
         if outages != self.outages || self.paused_until.is_none_or(|until| until <= started) {
-            let summary = summarize(&status_with(api, caller, &current).await, &outages);
+            let summary = summarize(&conditions_with(api, caller, &current).await, &outages);
             has_changed |= summary != self.summary;
             self.summary = summary;
             self.outages = outages;

@@ -1,7 +1,8 @@
 //! Turns the service catalog into the events of one open web UI.
 //!
 //! The catalog only signals that something has changed. So the feed remembers the entries that it
-//! has sent, and sends the differences. It shares those entries with the catalog.
+//! has sent, and sends the differences. It shares those entries with the catalog, so it can skip the
+//! unchanged ones by their address. It checks the client's permission only for the others.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,9 +15,9 @@ use serde_json::json;
 use solder_api::codec::text::json_text;
 use solder_api::overview::boards::BoardsSnapshot;
 use solder_base::types::Bytes;
-use solder_service_runtime::{Entry, Listing, dns};
+use solder_service_runtime::{Entry, Listing, Query, dns};
 use solder_services::api::catalog;
-use solder_services::api::status::{InstanceStatus, list_under};
+use solder_services::api::status::InstanceStatus;
 
 use super::board_feed::Outages;
 use super::{Api, ApiError};
@@ -36,7 +37,8 @@ const ITEMS_PER_POLL: usize = 25;
 pub(super) struct ServiceFeed {
     /// The keys that the client may read.
     prefixes: Vec<Bytes>,
-    /// What the web UI shows. `None` at first, and after a failure.
+    /// The web UI shows those of these entries that the client may read. `None` at first, and after
+    /// a failure.
     sent: Option<Listing>,
     /// The boards from which the states in `sent` follow.
     boards: Rc<BoardsSnapshot>,
@@ -88,7 +90,7 @@ impl ServiceFeed {
     /// Returns the names and data of the events that bring the web UI up to date.
     pub(super) async fn update(&mut self, api: &Api) -> Vec<(&'static str, String)> {
         let previous = self.sent.take();
-        let current = match list_under(api, &self.prefixes).await {
+        let current = match catalog(api).list(&Query::default()).await {
             Ok(current) => current,
             Err(error) => {
                 // The stream continues, because users must still be able to switch devices.
@@ -99,12 +101,11 @@ impl ServiceFeed {
         };
 
         let encode = |entry: &Entry| self.encode(api, entry);
-        let events = match previous {
-            Some(previous) => {
-                change_events(&differences(&previous.entries, &current.entries, &encode).await)
-            }
-            None => initial_events(&differences(&[], &current.entries, &encode).await),
-        };
+        let shown = previous.as_ref().map_or(&[][..], |previous| &previous.entries);
+        let items = differences(shown, &current.entries, &self.prefixes, &encode).await;
+        let events =
+            if previous.is_some() { change_events(&items) } else { initial_events(&items) };
+
         self.sent = Some(current);
         self.next_update = Instant::now() + UPDATE_INTERVAL;
         events.into_iter().map(|data| ("services", data)).collect()
@@ -121,10 +122,11 @@ impl ServiceFeed {
     }
 }
 
-/// Returns the JSON of each instance that was added, changed or removed.
+/// Returns the JSON of each instance under `prefixes` that was added, changed or removed.
 async fn differences(
     mut previous: &[Rc<Entry>],
     mut current: &[Rc<Entry>],
+    prefixes: &[Bytes],
     encode: &dyn Fn(&Entry) -> String,
 ) -> Vec<String> {
     // The catalog keeps its unchanged entries, in the same order.
@@ -147,9 +149,9 @@ async fn differences(
     let mut items = Vec::new();
     for entry in current {
         let before = unmatched.remove(&(&entry.id, &entry.board));
-        if before
-            .is_none_or(|before| !Rc::ptr_eq(before, entry) && before.instance != entry.instance)
-        {
+        let has_changed = before
+            .is_none_or(|before| !Rc::ptr_eq(before, entry) && before.instance != entry.instance);
+        if has_changed && entry.is_under(prefixes) {
             items.push(encode(entry));
             if items.len().is_multiple_of(ITEMS_PER_POLL) {
                 yield_now().await;
@@ -157,7 +159,8 @@ async fn differences(
         }
     }
 
-    items.extend(unmatched.values().map(|entry| json_text(&InstanceStatus::removed(entry))));
+    let removed = unmatched.values().filter(|entry| entry.is_under(prefixes));
+    items.extend(removed.map(|entry| json_text(&InstanceStatus::removed(entry))));
     items
 }
 

@@ -1,7 +1,8 @@
 //! Tests the web UI against real servers.
 //!
 //! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `requests`,
-//! `rule_requests` and `sessions` send the web UI's HTTP requests without a browser.
+//! `rule_requests`, `service_events` and `sessions` send the web UI's HTTP requests without a
+//! browser.
 
 // Helpers.
 mod browser;
@@ -21,6 +22,7 @@ mod many_boards;
 mod outputs;
 mod requests;
 mod rule_requests;
+mod service_events;
 mod services;
 mod sessions;
 mod user_text;

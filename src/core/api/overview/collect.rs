@@ -12,7 +12,7 @@ use super::boards::{self, BoardsSnapshot};
 use super::stored;
 use crate::Api;
 use crate::auth::Caller;
-use crate::status::{ClusterInfo, ClusterStatus};
+use crate::status::{ClusterInfo, ClusterStatus, ReadMode};
 
 /// How long `solder status` waits for the store. The command gives up after five seconds.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,7 +22,7 @@ pub(super) async fn available_status(api: &Api, caller: &Caller) -> Result<Clust
     api.member.wait_replayed().await;
 
     let polls_peers = true;
-    let parts = available_parts(api, caller, polls_peers);
+    let parts = available_parts(api, caller, ReadMode::Probed);
     let (snapshot, parts) = zip(read_boards(api, polls_peers), parts).await;
 
     Ok(assemble(api, caller, &*snapshot?, parts).await)
@@ -33,7 +33,7 @@ pub(super) async fn tested_status(api: &Api, caller: &Caller) -> Result<ClusterS
     api.member.wait_replayed().await;
 
     let polls_peers = true;
-    let reads = zip(read_boards(api, polls_peers), available_parts(api, caller, polls_peers));
+    let reads = zip(read_boards(api, polls_peers), available_parts(api, caller, ReadMode::Probed));
     let ((snapshot, parts), check) =
         zip(reads, api.member.check_voters(CheckMode::WithWrite)).await;
 
@@ -46,15 +46,15 @@ pub(super) async fn tested_status(api: &Api, caller: &Caller) -> Result<ClusterS
     Ok(assemble(api, caller, &tested, parts).await)
 }
 
-/// Returns what `solder status` would show for these boards. It waits for no poll and no probe.
-pub async fn status_with(api: &Api, caller: &Caller, boards: &BoardsSnapshot) -> ClusterStatus {
-    let may_probe = false;
-    let parts = Box::pin(available_parts(api, caller, may_probe)).await;
+/// Returns the headline and the conditions that `solder status` would show for these boards. The
+/// parts may lack subjects. It waits for no poll and no probe.
+pub async fn conditions_with(api: &Api, caller: &Caller, boards: &BoardsSnapshot) -> ClusterStatus {
+    let parts = Box::pin(available_parts(api, caller, ReadMode::Conditions(&boards.boards))).await;
     assemble(api, caller, boards, parts).await
 }
 
-async fn available_parts(api: &Api, caller: &Caller, may_probe: bool) -> ClusterStatus {
-    let parts = within(STORE_TIMEOUT, stored::read_parts(api, caller, may_probe)).await;
+async fn available_parts(api: &Api, caller: &Caller, mode: ReadMode<'_>) -> ClusterStatus {
+    let parts = within(STORE_TIMEOUT, stored::read_parts(api, caller, mode)).await;
     parts.unwrap_or(Err(Error::Timeout)).unwrap_or_else(|error| stored::missing_parts(api, &error))
 }
 
@@ -69,7 +69,8 @@ pub(super) async fn complete_status(
     api.member.wait_replayed().await;
 
     let snapshot = Box::pin(read_boards(api, polls_peers)).await?;
-    let parts = Box::pin(stored::read_parts(api, caller, polls_peers)).await?;
+    let mode = if polls_peers { ReadMode::Probed } else { ReadMode::Latest };
+    let parts = Box::pin(stored::read_parts(api, caller, mode)).await?;
     Ok(assemble(api, caller, &snapshot, parts).await)
 }
 

@@ -31,7 +31,7 @@ use solder_base::signal::Signal;
 use solder_http::{Closed, Exchange, RequestClass};
 
 pub use self::alerts::send_alerts;
-pub use self::collect::status_with;
+pub use self::collect::conditions_with;
 pub(super) use self::metrics::cluster_metrics;
 pub use self::metrics::poll_after_scrapes;
 use super::Api;

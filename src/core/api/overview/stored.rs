@@ -9,19 +9,17 @@ use solder_mvcc::store::RecordRef;
 use super::anonymous_clients;
 use crate::Api;
 use crate::auth::Caller;
-use crate::status::{ClusterStatus, TaskFailure};
+use crate::status::{ClusterStatus, ReadMode, TaskFailure};
 
 /// These limits keep the list of task failures to what fits on a screen.
 const TASK_FAILURES_MAX: i64 = 20;
 const TASK_REASON_BYTES_MAX: usize = 2000;
 
 /// Returns a status with only the stored parts. Its conditions are the problems of the read itself.
-///
-/// With `may_probe`, the parts may wait for other machines.
 pub(super) async fn read_parts(
     api: &Api,
     caller: &Caller,
-    may_probe: bool,
+    mode: ReadMode<'_>,
 ) -> Result<ClusterStatus, Error> {
     let mut status = unread_status(api);
 
@@ -31,7 +29,7 @@ pub(super) async fn read_parts(
     }
 
     for part in &mut status.parts {
-        status.conditions.extend(part.read(api, caller, may_probe).await);
+        status.conditions.extend(part.read(api, caller, mode).await);
     }
     Ok(status)
 }

@@ -34,5 +34,5 @@ pub use self::cluster::{ClusterInfo, ClusterStatus, TaskFailure};
 pub use self::consequences::{Consequence, Impact, Problem, describe_consequences};
 pub use self::failover::Failover;
 pub use self::headline::Headline;
-pub use self::part::{AlarmWatch, Explainer, StatusPart};
+pub use self::part::{AlarmWatch, Explainer, ReadMode, StatusPart};
 pub use self::received::ReceivedStatus;

@@ -10,6 +10,18 @@ use crate::Api;
 use crate::auth::Caller;
 use crate::codec::prometheus::MetricsWriter;
 
+/// What the reader of a status needs from its parts.
+#[derive(Clone, Copy)]
+pub enum ReadMode<'a> {
+    /// All subjects. A part may wait for other machines.
+    Probed,
+    /// All subjects, as this board knows them now.
+    Latest,
+    /// Like `Latest`, but only the conditions are used, and the boards are in this state. A part may
+    /// omit the subjects on which no condition depends.
+    Conditions(&'a [BoardStatus]),
+}
+
 /// An extension's part of a [`ClusterStatus`].
 ///
 /// A new condition needs none of the optional methods. It is then its own cause, and its alert ends
@@ -18,13 +30,12 @@ pub trait StatusPart {
     /// The keys that a client must be allowed to read, in order to see all problems.
     fn prefixes(&self) -> &'static [&'static str];
 
-    /// Reads the subjects that the client may see, and returns the problems of the read itself. With
-    /// `may_probe`, it may wait for other machines.
+    /// Reads the subjects that the client may see, and returns the problems of the read itself.
     fn read<'a>(
         &'a mut self,
         _: &'a Api,
         _: &'a Caller,
-        _may_probe: bool,
+        _: ReadMode<'a>,
     ) -> Boxed<'a, Vec<Condition>> {
         Box::pin(ready(Vec::new()))
     }

@@ -2,7 +2,7 @@
 
 use solder_api::Api;
 use solder_api::auth::Caller;
-use solder_api::status::{BoardStatus, StatusPart};
+use solder_api::status::{BoardStatus, ReadMode, StatusPart};
 use solder_base::signal::Boxed;
 use solder_base::types::reserved::{DEFAULT_REGISTRATIONS, OTHER_REGISTRATIONS};
 use solder_base::types::{Error, KeyRange, Revision};
@@ -18,7 +18,12 @@ impl StatusPart for Guard {
         &[]
     }
 
-    fn read<'a>(&'a mut self, api: &'a Api, _: &'a Caller, _: bool) -> Boxed<'a, Vec<Condition>> {
+    fn read<'a>(
+        &'a mut self,
+        api: &'a Api,
+        _: &'a Caller,
+        _: ReadMode<'a>,
+    ) -> Boxed<'a, Vec<Condition>> {
         Box::pin(async {
             if has_devices_or_services(api).await == Ok(false) {
                 return Vec::new();

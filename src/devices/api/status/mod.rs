@@ -25,7 +25,9 @@ use solder_client::rpc::Condition;
 use solder_device_logic::{DEVICES, DeviceState};
 #[cfg(feature = "gpio")]
 use {
-    solder_api::Api, solder_api::auth::Caller, solder_api::status::AlarmWatch,
+    solder_api::Api,
+    solder_api::auth::Caller,
+    solder_api::status::{AlarmWatch, ReadMode},
     solder_base::signal::Boxed,
 };
 
@@ -80,7 +82,7 @@ impl StatusPart for DevicesStatus {
         &'a mut self,
         api: &'a Api,
         caller: &'a Caller,
-        _: bool,
+        _: ReadMode<'a>,
     ) -> Boxed<'a, Vec<Condition>> {
         Box::pin(super::routes::read_status(api, caller, self))
     }

@@ -5,6 +5,7 @@
 //! has a healthy instance, and otherwise an error.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use solder_api::codec::text::shell_word;
@@ -115,6 +116,33 @@ impl InstanceStatus {
             _ => InstanceState::Healthy,
         }
     }
+}
+
+/// Returns the entries on which [`service_conditions`] depends: all instances of each service that
+/// has an instance that may not be [`InstanceState::Healthy`]. `entries` must be sorted by service.
+pub(super) fn in_services_with_conditions(
+    entries: &[Rc<Entry>],
+    boards: &[BoardStatus],
+) -> Vec<Rc<Entry>> {
+    let mut offline = Vec::from_iter(boards.iter().map(|board| board.name.as_str()));
+    offline.retain(|board| is_board_offline(boards, board));
+
+    let mut services = Vec::new();
+    for entry in entries {
+        let is_offline = offline.contains(&&*entry.board);
+        if is_offline || !entry.instance.healthy || entry.instance.drained.is_some() {
+            services.push(&entry.id.service);
+        }
+    }
+    services.dedup();
+
+    let mut selected = Vec::new();
+    for service in services {
+        let first = entries.partition_point(|entry| entry.id.service < *service);
+        let instances = entries[first..].iter().take_while(|entry| entry.id.service == *service);
+        selected.extend(instances.cloned());
+    }
+    selected
 }
 
 pub(super) fn service_conditions(
@@ -273,4 +301,47 @@ fn singleton_condition(singleton: &SingletonState) -> Option<Condition> {
     let boards: Vec<&str> = last_errors.keys().map(String::as_str).collect();
     let fix = format!("check `journalctl -t solder-singleton` on {}", boards.join(" or "));
     Some(SINGLETON_DOWN.with(details, fix).about(singleton.unit.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use solder_api::status::BoardState;
+    use solder_service_runtime::Instance;
+
+    use super::*;
+
+    fn entry(service: &str, board: &str, instance: &Instance) -> Rc<Entry> {
+        Rc::new(Entry {
+            id: InstanceId::new(service, service),
+            board: board.into(),
+            instance: instance.clone(),
+            is_offline: false,
+            created: 1,
+            modified: 1,
+        })
+    }
+
+    #[test]
+    fn conditions_need_no_service_whose_instances_are_all_healthy() {
+        let healthy = Instance { healthy: true, ..Instance::default() };
+        let failing = Instance { healthy: false, ..Instance::default() };
+        let drained = Instance { drained: Some(String::new()), ..healthy.clone() };
+        let entries = [
+            entry("db", "attic", &healthy),
+            entry("db", "hall", &failing),
+            entry("db", "nas", &failing),
+            entry("dns", "hall", &healthy),
+            entry("files", "hall", &drained),
+            entry("mail", "hall", &healthy),
+            entry("web", "hall", &healthy),
+            entry("web", "shed", &healthy),
+        ];
+        let shed =
+            BoardStatus { name: "shed".into(), state: BoardState::Offline, ..Default::default() };
+
+        let selected = in_services_with_conditions(&entries, &[shed]);
+
+        let services = Vec::from_iter(selected.iter().map(|entry| entry.id.service.as_str()));
+        assert_eq!(services, ["db", "db", "db", "files", "web", "web"]);
+    }
 }

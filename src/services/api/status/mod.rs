@@ -11,7 +11,7 @@ use solder_api::auth::Caller;
 use solder_api::codec::prometheus::MetricsWriter;
 use solder_api::codec::text::json_text;
 use solder_api::status::{
-    BoardStatus, ClusterStatus, Consequence, Explainer, Impact, StatusPart, board_named,
+    BoardStatus, ClusterStatus, Consequence, Explainer, Impact, ReadMode, StatusPart, board_named,
 };
 use solder_base::signal::Boxed;
 use solder_client::rpc::Condition;
@@ -21,7 +21,6 @@ use solder_service_runtime::{Drain, SERVICES_PREFIX, SingletonState};
 use self::causes::ServiceCauses;
 pub use self::instance::{InstanceDetails, InstanceState, InstanceStatus, down_singletons};
 use self::instance::{drained_singletons, service_conditions};
-pub use self::read::list_under;
 use super::singletons::SINGLETONS_PREFIX;
 
 #[derive(Default, Deserialize, Serialize)]
@@ -56,9 +55,9 @@ impl StatusPart for ServicesStatus {
         &'a mut self,
         api: &'a Api,
         caller: &'a Caller,
-        may_probe: bool,
+        mode: ReadMode<'a>,
     ) -> Boxed<'a, Vec<Condition>> {
-        Box::pin(read::fill(api, caller, may_probe, self))
+        Box::pin(read::fill(api, caller, mode, self))
     }
 
     fn to_json(&self) -> String {

@@ -3,27 +3,29 @@
 use solder_api::Api;
 use solder_api::auth::Caller;
 use solder_api::overview::{key_conditions, stored};
+use solder_api::status::ReadMode;
 use solder_auth::Need;
 use solder_base::key_limits::KeyProblem;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
 use solder_client::rpc::Condition;
-use solder_service_runtime::{Drain, Listing, Query, SERVICES_PREFIX, SingletonState};
+use solder_service_runtime::{Drain, SERVICES_PREFIX, SingletonState};
 
+use super::instance::in_services_with_conditions;
 use super::{InstanceStatus, ServicesStatus};
 use crate::api::{catalog, singletons};
 
-/// Returns the problems of the read. With `may_probe`, a board that is cut off from the cluster
-/// first probes the instances.
+/// Returns the problems of the read. With `ReadMode::Probed`, a board that is cut off from the
+/// cluster first probes the instances.
 pub(super) async fn fill(
     api: &Api,
     caller: &Caller,
-    may_probe: bool,
+    mode: ReadMode<'_>,
     status: &mut ServicesStatus,
 ) -> Vec<Condition> {
     let mut found = Vec::new();
     if let Ok(prefixes) = api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await {
-        match read_instances(api, &prefixes, may_probe).await {
+        match read_instances(api, &prefixes, mode).await {
             Ok((instances, problems)) => {
                 status.services = Some(instances);
                 found = key_conditions::collect(api, caller, &problems).await;
@@ -37,27 +39,20 @@ pub(super) async fn fill(
     found
 }
 
-/// Lists the instances whose keys begin with one of the `prefixes`.
-pub async fn list_under(api: &Api, prefixes: &[Bytes]) -> Result<Listing, Error> {
-    let listing = catalog(api).list(&Query::default()).await?;
-    Ok(keep_under(listing, prefixes))
-}
-
-fn keep_under(mut listing: Listing, prefixes: &[Bytes]) -> Listing {
-    listing.entries.retain(|entry| {
-        let key = entry.id.key(&entry.board);
-        prefixes.iter().any(|prefix| key.starts_with(prefix))
-    });
-    listing
-}
-
 async fn read_instances(
     api: &Api,
     prefixes: &[Bytes],
-    may_probe: bool,
+    mode: ReadMode<'_>,
 ) -> Result<(Vec<InstanceStatus>, Vec<KeyProblem>), Error> {
+    let may_probe = matches!(mode, ReadMode::Probed);
     let (all, problems) = catalog(api).list_with_problems(may_probe).await?;
-    let entries = keep_under(all, prefixes).entries;
+
+    let mut entries = match mode {
+        ReadMode::Conditions(boards) => in_services_with_conditions(&all.entries, boards),
+        ReadMode::Probed | ReadMode::Latest => all.entries,
+    };
+    entries.retain(|entry| entry.is_under(prefixes));
+
     let instances =
         map_in_slices(&entries, |entry| InstanceStatus::probed(entry, catalog(api))).await;
     Ok((instances, problems))

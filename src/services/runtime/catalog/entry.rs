@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input::Url;
-use solder_base::types::NodeId;
+use solder_base::types::{Bytes, NodeId};
 use solder_engine::MemberInfo;
 
 use crate::instance::{Instance, Status};
@@ -41,6 +41,12 @@ impl Entry {
     pub fn name(&self) -> &str {
         let typed = &self.instance.name;
         if typed.eq_ignore_ascii_case(&self.id.service) { typed } else { &self.id.service }
+    }
+
+    /// Returns whether the instance's key begins with one of the `prefixes`.
+    pub fn is_under(&self, prefixes: &[Bytes]) -> bool {
+        let key = self.id.key(&self.board);
+        prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
     /// Returns whether clients should be sent to this instance.

@@ -1,0 +1,87 @@
+//! Tests what the web UI's event stream says about services.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use test_support::Server;
+use test_support::http::{Connection, Request, Stream};
+
+use super::fixtures::{delete, put};
+
+const ADDRESS: &str = "127.0.0.2:81";
+
+fn open_events(server: &Server, show: &str, headers: &[(String, String)]) -> Stream {
+    let path = format!("/page/events?show={show}");
+    let request = Request { headers, ..Request::get(&path) };
+    Stream::open(Connection::open(server.address()).unwrap(), &request).unwrap()
+}
+
+/// Returns the data of the next event with this name.
+fn next_event(events: &mut Stream, name: &str) -> Value {
+    let mut next_line = || String::from_utf8(events.message().unwrap().unwrap()).unwrap();
+    loop {
+        let line = next_line();
+        assert_ne!(line, "event: alive", "no event {name:?} has arrived");
+        if line == format!("event: {name}") {
+            return serde_json::from_str(&next_line()["data: ".len()..]).unwrap();
+        }
+    }
+}
+
+/// Summarizes the next `services` event, as in `web/nas healthy` or `web/nas removed`.
+fn next_instances(events: &mut Stream) -> Vec<String> {
+    let summarize = |item: &Value| {
+        let field = |name: &str| item[name].as_str().unwrap_or("removed");
+        format!("{}/{} {}", field("service"), field("board"), field("state"))
+    };
+    next_event(events, "services")["items"].as_array().unwrap().iter().map(summarize).collect()
+}
+
+/// Writes a failing instance, a healthy instance of the same service, and a healthy service.
+fn start_server() -> Server {
+    let server = Server::new().started();
+    let failing = json!({ "addresses": ["127.0.0.3"], "healthy": false, "error": "refused" });
+    put(&server, "services/db/attic", ADDRESS);
+    put(&server, "services/db/nas", &failing.to_string());
+    put(&server, "services/web/nas", ADDRESS);
+    server
+}
+
+/// Returns the header of a token that may read only the service `web`.
+fn web_token(server: &Server) -> [(String, String); 1] {
+    let file = server.path("token");
+    let rights = "--read-only --prefix services/web/";
+    server.cli().ok(format!("access new guest {rights} --token-file {}", file.display()));
+    [("Authorization".into(), format!("Bearer {}", fs::read_to_string(file).unwrap().trim()))]
+}
+
+#[test]
+fn a_token_gets_only_the_changes_of_its_services() {
+    let server = start_server();
+    let mut guest = open_events(&server, "services", &web_token(&server));
+    assert_eq!(next_instances(&mut guest), ["web/nas healthy"]);
+
+    delete(&server, "services/db/nas");
+    put(&server, "services/mail/nas", ADDRESS);
+    put(&server, "services/web/attic", ADDRESS);
+    assert_eq!(next_instances(&mut guest), ["web/attic healthy"]);
+
+    delete(&server, "services/mail/nas");
+    delete(&server, "services/web/nas");
+    assert_eq!(next_instances(&mut guest), ["web/nas removed"]);
+}
+
+#[test]
+fn the_summary_has_the_conditions_of_the_services_that_the_client_may_read() {
+    let server = start_server();
+    let down_instances = |headers| {
+        let summary = next_event(&mut open_events(&server, "boards", headers), "boards");
+        let groups = summary["status"]["problems"].as_array().unwrap();
+        let conditions = groups.iter().flat_map(|group| group["conditions"].as_array().unwrap());
+        Vec::from_iter(conditions.filter(|it| it["code"] == "service-down").map(Value::to_string))
+    };
+
+    let [down] = &down_instances(&[])[..] else { panic!("one instance is down") };
+    assert!(down.contains("refused. 1 healthy instance is left"), "{down}");
+    assert!(down_instances(&web_token(&server)).is_empty());
+}
