@@ -229,9 +229,13 @@ impl<'a, 'x> EventStream<'a, 'x> {
     async fn run(&mut self, shown: ShownParts, key_prefix: Option<Bytes>) -> HandlerResult {
         #[cfg(feature = "gpio")]
         if shown.devices {
-            let events =
-                build_events(self.api, EVENT_LIST, self.devices.start(self.api, self.caller))
-                    .await?;
+            let events = build_events(
+                self.api,
+                self.exchange,
+                EVENT_LIST,
+                self.devices.start(self.api, self.caller),
+            )
+            .await?;
             self.send_list(&events).await?;
         }
         if shown.services {
@@ -385,10 +389,15 @@ fn encode_events(events: Vec<(&str, String)>) -> String {
 /// Produces events that may list all devices or services, within the memory for lists.
 async fn build_events(
     api: &Api,
+    exchange: &Exchange<'_>,
     kind: ListKind,
     events: impl Future<Output = ApiResult<Vec<(&'static str, String)>>>,
 ) -> ApiResult<Rc<SharedList>> {
-    let build = Box::pin(async { Ok(List::new(STREAM_HEAD, encode_events(events.await?))) });
+    let build = Box::pin(async {
+        // A client that has left the queue must not delay the others, or keep its memory for long.
+        let events = if exchange.is_abandoned() { Vec::new() } else { events.await? };
+        Ok(List::new(STREAM_HEAD, encode_events(events)))
+    });
     api.build_list(kind, build).await
 }
 
@@ -421,8 +430,8 @@ impl EventStream<'_, '_> {
     async fn update_services(&mut self) -> HandlerResult {
         let Some(feed) = &mut self.services else { return Ok(()) };
 
-        let api = self.api;
-        let events = build_events(api, EVENT_LIST, async { Ok(feed.update(api).await) }).await?;
+        let update = async { Ok(feed.update(self.api).await) };
+        let events = build_events(self.api, self.exchange, EVENT_LIST, update).await?;
         self.send_list(&events).await
     }
 
@@ -473,7 +482,7 @@ impl EventStream<'_, '_> {
 
         let Some(feed) = &mut self.boards else { return Ok(()) };
         let update = async { Ok(feed.update(self.api, self.caller, current, outages).await) };
-        let events = build_events(self.api, BOARDS_LIST, update).await?;
+        let events = build_events(self.api, self.exchange, BOARDS_LIST, update).await?;
         self.send_list(&events).await
     }
 

@@ -1,6 +1,8 @@
 //! Tests what the web UI's event stream says about services.
 
-use std::fs;
+use std::net::Shutdown;
+use std::time::Duration;
+use std::{fs, thread};
 
 use serde_json::{Value, json};
 use test_support::Server;
@@ -84,4 +86,21 @@ fn the_summary_has_the_conditions_of_the_services_that_the_client_may_read() {
     let [down] = &down_instances(&[])[..] else { panic!("one instance is down") };
     assert!(down.contains("refused. 1 healthy instance is left"), "{down}");
     assert!(down_instances(&web_token(&server)).is_empty());
+}
+
+#[test]
+fn builds_no_list_for_a_client_that_has_given_up() {
+    let server = start_server();
+    let mut connection = Connection::open(server.address()).unwrap();
+
+    server.pause();
+    connection.request("GET", "/page/events?show=services", &[], b"");
+    connection.socket().shutdown(Shutdown::Write).unwrap();
+    // A request counts as abandoned after one second.
+    thread::sleep(Duration::from_millis(1200));
+    server.resume();
+
+    let response = connection.read_to_end();
+    assert!(response.contains("event: hello"), "{response}");
+    assert!(!response.contains("event: services"), "{response}");
 }
