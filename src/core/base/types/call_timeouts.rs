@@ -40,7 +40,7 @@ pub struct CallTimeouts {
     /// exponential backoff, so after a long outage a new connection works sooner than the old one.
     /// 5 s in both cases.
     pub acknowledgement: Duration,
-    /// Until a board must have claimed a command for its device, and reported that. 5 s and 10 s.
+    /// Until a board must have taken a command for its device, as a call or a claim. 5 s and 10 s.
     pub claim: Duration,
     /// A client waits for details from the leader, and can do without them. 1 s and 3 s.
     pub details: Duration,
