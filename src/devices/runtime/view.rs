@@ -12,7 +12,7 @@
 //! The *registry* combines keys and reports into one state per device. `is_current` means that this
 //! server receives and applies the cluster's changes.
 
-use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::cell::{OnceCell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::rc::{Rc, Weak};
