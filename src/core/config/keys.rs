@@ -247,7 +247,7 @@ pub(crate) const KEYS: &[Key] = &[
         "Maximum time before a change is flushed to the database. The change is already \
          durable in the WAL",
     ),
-    Key::supported("Board", "flush-pages-max", "PAGES").default("192").in_profiles().help(
+    Key::supported("Board", "flush-pages-max", "PAGES").default("64").in_profiles().help(
         "Maximum number of database pages that a flush writes at a time. On a slow SD card, \
          a put waits for these pages",
     ),
