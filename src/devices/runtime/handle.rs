@@ -185,11 +185,11 @@ impl AgentHandle {
             let is_late =
                 Instant::now() >= expires_at && !command.makes_safe(&agent.controller, &name);
 
-            let at = now.saturating_sub(given_at.elapsed());
+            let age = given_at.elapsed();
             let given = if has_ticket {
-                Given::Ticket(is_recorded.then_some(at))
+                Given::Ticket(is_recorded.then_some(now.saturating_sub(age)))
             } else {
-                Given::WithoutTicket(at)
+                Given::WithoutTicket { age }
             };
             let is_overtaken = agent.controller.is_overtaken(now, &name, command.action(), given);
 

@@ -170,6 +170,14 @@ fn no_delayed_command_undoes_a_later_one() {
 }
 
 #[test]
+fn a_delay_counts_across_a_restart() {
+    // The lamp's board restarts in the first run, and the start button's board in the second.
+    for seed in [1083, 2403] {
+        assert_eq!(simulate(seed, DeviceBugs::default()).err(), None, "seed {seed}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let bugs = [DeviceBug::PressIsNoCommand, DeviceBug::TicketOutlastsRestart];

@@ -63,12 +63,12 @@ impl Controller {
         match given {
             Given::Ticket(None) => !self.config.bugs.has(DeviceBug::TicketOutlastsRestart),
             Given::Ticket(Some(at)) => device.is_some_and(|it| it.has_command_since(at)),
-            Given::WithoutTicket(at) => {
+            Given::WithoutTicket { age } => {
                 let is_harmless = action.is_some_and(|action| {
                     Command::Action(action).makes_safe(self.safe_level(name))
                         && !self.ends_lasting_off(name, action)
                 });
-                !is_harmless && device.is_some_and(|it| it.has_overtaken_delayed(now, at))
+                !is_harmless && device.is_some_and(|it| it.has_overtaken_delayed(now, age))
             }
         }
     }

@@ -167,19 +167,18 @@ impl RemoteInput {
         self.apply_confirmation();
     }
 
-    /// The earliest time of the changes in the report, if the two clocks can be compared.
+    /// The earliest time of the changes in the report, if that is known.
     pub(super) fn changed_at(&self) -> Option<Duration> {
-        let (clock, times) = self.comparable_times()?;
-        clock.to_local(times.edge_ms.unwrap_or(times.state_ms))
+        match self.comparable_times() {
+            Some((clock, times)) => clock.to_local(times.edge_ms.unwrap_or(times.state_ms)),
+            None if self.is_from_later_start() => self.proven_at,
+            None => self.alive_at,
+        }
     }
 
     /// Tells whether the presses in the report are known to be recent.
     pub(super) fn timing(&self, now: Duration) -> Timing {
-        let changed_at = match self.comparable_times() {
-            Some(_) => self.changed_at(),
-            None if self.is_from_later_start() => self.proven_at,
-            None => self.alive_at,
-        };
+        let changed_at = self.changed_at();
         let is_marked_late = self.report.as_ref().is_some_and(|report| report.is_marked_late);
         if is_recent(now, changed_at) && !is_marked_late { Timing::Live } else { Timing::Late }
     }

@@ -63,8 +63,8 @@ impl Device {
         timing: Timing,
         inputs: &Readings,
     ) {
-        let changed_at = observation.and_then(|seen| seen.changed_at);
-        let is_overtaken = changed_at.is_some_and(|at| self.has_overtaken_delayed(now, at));
+        let age = observation.and_then(|seen| now.checked_sub(seen.changed_at?));
+        let is_overtaken = age.is_some_and(|age| self.has_overtaken_delayed(now, age));
 
         let Some(output) = &mut self.output else { return };
         if let Some(seen) = &mut observation

@@ -19,12 +19,13 @@ use super::Device;
 /// A command without a ticket that takes longer than this to arrive is *delayed*.
 const TRANSIT_MAX: Duration = Duration::from_secs(1);
 
-/// The earliest time at which a command may have been given.
+/// When a command was given, at the earliest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Given {
     /// The time of its ticket. `None`: the ticket is older than this process.
     Ticket(Option<Duration>),
-    WithoutTicket(Duration),
+    /// The command may be older than this process, so it has an age instead of a time.
+    WithoutTicket { age: Duration },
 }
 
 impl Device {
@@ -39,7 +40,7 @@ impl Device {
     }
 
     /// Tells whether a command without a ticket is both delayed and overtaken.
-    pub(crate) fn has_overtaken_delayed(&self, now: Duration, given_at: Duration) -> bool {
-        now > given_at + TRANSIT_MAX && self.has_command_since(given_at)
+    pub(crate) fn has_overtaken_delayed(&self, now: Duration, age: Duration) -> bool {
+        age > TRANSIT_MAX && self.has_command_since(now.saturating_sub(age))
     }
 }

@@ -149,11 +149,10 @@ impl World {
             let details = format!("command {id} starts after its client has its outcome");
             self.report_violation(Invariant::CommandsKeepOrder, details);
         }
-        let given_at = sent_at.checked_sub(call.age);
         let given = if call.has_ticket {
-            Given::Ticket(given_at)
+            Given::Ticket(sent_at.checked_sub(call.age))
         } else {
-            Given::WithoutTicket(given_at.unwrap_or_default())
+            Given::WithoutTicket { age: self.uptime(board_id) - sent_at + call.age }
         };
         self.start_if_in_order(id, given);
     }
