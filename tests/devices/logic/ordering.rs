@@ -10,8 +10,13 @@
 //! | A call without a ticket, or the start button | The same, if it has taken over a second |
 //! | A put | A call that was given after the put was committed |
 //!
-//! A put may follow a later command that was given on `b0` itself, as the manual says of a board
-//! that is cut off. A delayed "off" has no level of its own, and is not checked here.
+//! Three cases are excluded:
+//!
+//! - A put may follow a later command that was given on `b0` itself, as the manual says of a board
+//!   that is cut off.
+//! - A power cut can lose the board's last writes. It may then start at the level of an older put,
+//!   until it reaches the cluster.
+//! - A delayed "off" has no level of its own.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,6 +27,7 @@ use test_support::random;
 use crate::sim::board::{SimBoard, SimInput, SimOutput};
 use crate::sim::clients::{Command, Delivery};
 use crate::sim::invariants::Invariant;
+use crate::sim::process::Exit;
 use crate::sim::runner::{assert_bugs_are_found, assert_coverage, run_seeds};
 use crate::sim::{BoardId, FAULT_PHASE, RunResult, World, pick};
 use crate::store::put_op;
@@ -115,7 +121,9 @@ impl World {
             Some(command) if command.first_applied_at.is_some() => false,
             Some(command) => match command.delivery {
                 Delivery::Ticket => commanded_at > Some(command.sent_at),
-                Delivery::RawPut => self.has_call_after(command),
+                Delivery::RawPut => {
+                    !self.is_starting_after_power_cut() && self.has_call_after(command)
+                }
                 _ => {
                     is_delayed(command.sent_at)
                         && self.is_since_start(commanded_at, command.sent_at)
@@ -138,6 +146,11 @@ impl World {
     fn is_since_start(&self, commanded_at: Option<Duration>, given_at: Duration) -> bool {
         let started_at = self.boards[LAMP_BOARD].running_process().started_at;
         commanded_at > Some(given_at.max(started_at))
+    }
+
+    fn is_starting_after_power_cut(&self) -> bool {
+        let board = &self.boards[LAMP_BOARD];
+        board.last_exit == Some(Exit::PowerCut) && board.outputs["relay"].last_driver_call.is_none()
     }
 
     fn has_call_after(&self, put: &Command) -> bool {
