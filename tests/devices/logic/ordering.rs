@@ -14,8 +14,9 @@
 //!
 //! - A put may follow a later command that was given on `b0` itself, as the manual says of a board
 //!   that is cut off.
-//! - A power cut can lose the board's last writes. It may then start at the level of an older put,
-//!   until it reaches the cluster.
+//! - A power cut can lose the board's last writes, and so can a crash during a slow sync. The board
+//!   may then start at the level of an older put. A real server switches its outputs off instead if
+//!   that sync had taken two seconds, which the simulator omits.
 //! - A delayed "off" has no level of its own.
 
 use std::ops::Range;
@@ -122,7 +123,7 @@ impl World {
             Some(command) => match command.delivery {
                 Delivery::Ticket => commanded_at > Some(command.sent_at),
                 Delivery::RawPut => {
-                    !self.is_starting_after_power_cut() && self.has_call_after(command)
+                    !self.may_start_with_older_state() && self.has_call_after(command)
                 }
                 _ => {
                     is_delayed(command.sent_at)
@@ -148,9 +149,15 @@ impl World {
         commanded_at > Some(given_at.max(started_at))
     }
 
-    fn is_starting_after_power_cut(&self) -> bool {
+    fn may_start_with_older_state(&self) -> bool {
         let board = &self.boards[LAMP_BOARD];
-        board.last_exit == Some(Exit::PowerCut) && board.outputs["relay"].last_driver_call.is_none()
+        let has_had_slow_disk = !board.faults.slow_disk_until.is_zero();
+        let may_have_lost_writes = match board.last_exit {
+            Some(Exit::PowerCut) => true,
+            Some(Exit::Crash) => has_had_slow_disk,
+            Some(Exit::Stop) | None => false,
+        };
+        may_have_lost_writes && board.outputs["relay"].last_driver_call.is_none()
     }
 
     fn has_call_after(&self, put: &Command) -> bool {
