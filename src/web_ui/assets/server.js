@@ -66,7 +66,7 @@ export async function postCommand(command) {
   const send = (headers = {}) => apiPost("device", command, { headers, signal: AbortSignal.timeout(RESULT_TIMEOUT_MS) });
   let response;
   do {
-    const { ticket } = await apiPost("ticket", {}, { signal: AbortSignal.timeout(COMMAND_TIMEOUT_MS) });
+    const { ticket } = JSON.parse(await apiAction("ticket", AbortSignal.timeout(COMMAND_TIMEOUT_MS)));
     // The timeout does not run while a phone sleeps.
     if (Date.now() - tappedAtMs > COMMAND_TIMEOUT_MS + OVERTAKEN_RETRY_MS) return { error: "The command was delayed, so it was not sent." };
     response = await send({ "Solder-Ticket": ticket });
@@ -77,7 +77,7 @@ export async function postCommand(command) {
 }
 
 /** Posts to a route that takes no body, and responds with text. */
-export const apiAction = (path) => sendRequest(path, { method: "POST", headers: { "Solder-Token": session.token } }).then((response) => response.text());
+export const apiAction = (path, signal) => sendRequest(path, { method: "POST", headers: { "Solder-Token": session.token }, signal }).then((response) => response.text());
 
 /** Keys can contain any bytes, so they are sent in hexadecimal. */
 export const toHex = (text) => [...new TextEncoder().encode(text)].map((byte) => byte.toString(16).padStart(2, "0")).join("");

@@ -281,7 +281,7 @@ fn web_ui() -> Vec<Route> {
         http(Permission, Current, r#"POST /page/change {"key":"61","revision":0,"value":"a"}"#),
         http(Permission, Current, r#"POST /page/delete {"key":"61","revision":1}"#),
         http(Login, Local, r#"POST /page/qr {"text":"a"}"#),
-        http(Permission, Local, "POST /page/ticket {}"),
+        http(Permission, Local, "POST /page/ticket"),
         http(Permission, CurrentUnlessCutOff, r#"POST /page/device {"board":"BOARD","name":"GPIO17","value":"on"}"#),
         http(Permission, Current, r#"POST /page/rule {"output":"BOARD/GPIO17","action":"remove","shown":{"source":"rule a","value":""}}"#),
         http(Permission, Current, "POST /page/services/victim/drain"),
