@@ -12,7 +12,7 @@ use test_support::server::free_address;
 use test_support::{Cluster, wait};
 
 use super::fixture::pigpio::{Command, LOW, PigpioClient};
-use super::fixture::{restart, restart_with_config, set_config, wait_for_lines, wait_for_state};
+use super::fixture::{restart, restart_with_config, set_config, wait_for_lines};
 
 const DEVICES: &str = "
 gpio = 'simulated'
@@ -98,9 +98,9 @@ fn a_ticket_is_void_after_a_button_a_pigpio_write_a_put_or_a_restart() {
                 _ => {
                     cluster.cli(0).ok("gpio set m0/lamp off");
                     restart(&mut cluster, 0);
-                    wait_for_state(&cluster, "m0/lamp", "off");
                 }
             }
+            cluster.cli(0).wait_for("gpio get m0/lamp", |state| state == "off\n");
 
             // The board may count as offline for a moment after its restart.
             wait::until("the command is overtaken", || {

@@ -48,8 +48,8 @@ fn a_command_follows_the_writes_that_were_acknowledged_before_it() {
             house.send(Interface::Http, command).unwrap();
 
             house.wait_for_owner();
-            let expected = if command == "on" { "on" } else { "off" };
-            assert_eq!(read_device_info(&house.cluster, "m0/pump")["state"], expected, "{put}");
+            let expected = if command == "on" { "on\n" } else { "off\n" };
+            assert_eq!(house.cluster.cli(OWNER).ok("gpio get m0/pump"), expected, "{put}");
         }
 
         writer.put(b"devices/m0/door/limit", b"while m0/valve on").unwrap();

@@ -5,6 +5,7 @@ use test_support::http::Connection;
 
 use super::interfaces::Interface;
 use super::{House, OTHER, OWNER};
+use crate::devices::fixture::{read_device_info, wait_until_equal};
 use crate::devices::full_store::fill_store;
 
 /// Toggles the pump from these boards simultaneously, and counts the successes.
@@ -25,7 +26,11 @@ fn simultaneous_toggles_all_count() {
     let mut probe = house.probe();
 
     assert_eq!(toggle_from(&house, &[1, 2, 0, 1, 2, 1, 2]), 7);
-    assert_eq!(probe.take_edges().len(), 7);
+    // The probe's input can merge edges that are microseconds apart, so the driver's count is used.
+    wait_until_equal("the number of runs", "4", || {
+        read_device_info(&house.cluster, "m0/pump")["presses"].to_string()
+    });
+    assert_eq!(probe.take_edges().last().unwrap(), "pump on");
 
     for _ in 0..4 {
         house.send(Interface::Mqtt, "toggle").unwrap();
