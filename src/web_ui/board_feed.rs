@@ -16,8 +16,9 @@ use solder_client::rpc::Condition;
 
 use super::{Api, Caller};
 
-/// A summary reads all devices, and the services that have a problem. The pause after it is this many times as long as the
-/// summary took, so that an open web UI uses little of a small board's time.
+/// A summary reads all devices, and the services that have a problem. The pause after it is this
+/// many times as long as the summary took, so that an open web UI uses little of a small board's
+/// time.
 const PAUSE_FACTOR: u32 = 10;
 
 /// A summary also takes long if it has only waited, for example for a leader that has failed.

@@ -1,8 +1,8 @@
 //! Tests devices while the store rejects writes, because it is over its quota or corrupt.
 //!
-//! Boards cannot report readings then, so other boards must treat them as unknown. They can command only an
-//! output's *safe level*: its `failsafe`, or else "off". Each board has a *reserve*, which is space
-//! beyond the quota, for puts of that level and for the reports of outputs.
+//! Boards cannot report readings then, so other boards must treat them as unknown. They can command
+//! only an output's *safe level*: its `failsafe`, or else "off". Each board has a *reserve*, which is
+//! space beyond the quota, for puts of that level and for the reports of outputs.
 //!
 //! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices. A client commands an output by
 //! writing the key `devices/BOARD/NAME/set`.

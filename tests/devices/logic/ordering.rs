@@ -1,8 +1,8 @@
 //! Checks that a delayed command never undoes a later one, with restarts and frozen boards.
 //!
-//! The board `b0` has a lamp, `relay`. Its commands come from clients of three boards, with and without a
-//! ticket, from puts to `set`, from pigpio, from a stop button on `b0`, and from a start button on
-//! `b1`. Each "on" of a client has its own level, so a driver call shows which command it is for.
+//! The board `b0` has a lamp, `relay`. Its commands come from clients of three boards, with and
+//! without a ticket, from puts to `set`, from pigpio, from a stop button on `b0`, and from a start
+//! button on `b1`. Each "on" of a client has its own level, so a driver call shows its command.
 //!
 //! | A driver call for | Must not follow |
 //! |---|---|

@@ -144,7 +144,7 @@ async fn set_several(
     Err(CliError::other(message).with_code(code))
 }
 
-/// Rejects a command that may switch on two outputs of one interlock. The second would end the first.
+/// Rejects a command that may switch on two outputs of one interlock.
 fn check_interlocks(
     outputs: &[DeviceName],
     command: &UserCommand,

@@ -87,7 +87,8 @@ impl Gateway<'_> {
         }
     }
 
-    /// Calls the device's board. Uses the key `set` if that board is offline or takes no calls.
+    /// Calls the device's board. Uses the key `set` if the command must wait for that board, or if
+    /// the board takes no calls.
     async fn execute_elsewhere(
         &self,
         request: &CommandRequest,
@@ -95,20 +96,23 @@ impl Gateway<'_> {
     ) -> CommandResult {
         let started = Instant::now();
         let registry = self.read_current(&request.device).await?;
-        let has_alarm = self.cluster().alarm().is_some();
-
-        // During an alarm, a board that cannot publish its devices seems offline.
-        let is_offline = admission::is_offline(&registry, &request.device);
-        if is_offline && (!has_alarm || request.if_offline == IfOffline::Wait) {
+        let device = &request.device;
+        let is_offline = admission::is_offline(&registry, device);
+        if is_offline && request.if_offline == IfOffline::Wait {
             return self.send_in_turn(request).await;
         }
 
-        admission::check(&registry, request, self.is_member(&request.device.board))?;
-        if has_alarm
-            && admission::safe_action(&registry, &request.device, request.command).is_none()
-        {
+        admission::check(&registry, request, self.is_member(&device.board))?;
+        match self.check_no_alarm() {
+            Ok(()) if is_offline => {
+                return Err(OfflineError::NotSent { board: device.board.clone() }.into());
+            }
             // Other boards might never learn that the output is on.
-            self.check_no_alarm()?;
+            Err(alarm) if admission::safe_action(&registry, device, request.command).is_none() => {
+                return Err(alarm.into());
+            }
+            // During an alarm, a board that cannot publish its devices only seems offline.
+            Ok(()) | Err(_) => {}
         }
 
         match self.call(&registry, request, command, started).await {
