@@ -83,13 +83,13 @@ impl Gateway<'_> {
         };
         match agent {
             Some(agent) => execute_here(agent, request, local).await,
-            None => Box::pin(self.execute_elsewhere(request, stored)).await,
+            None => Box::pin(self.execute_remotely(request, stored)).await,
         }
     }
 
     /// Calls the device's board. Uses the key `set` if the command must wait for that board, or if
     /// the board takes no calls.
-    async fn execute_elsewhere(
+    async fn execute_remotely(
         &self,
         request: &CommandRequest,
         command: StoredCommand,

@@ -2,15 +2,15 @@
 //!
 //! A device records when its last command has started, whatever the source: a client of any board,
 //! the key `set`, a button or pigpio. A command that was given before that time is *overtaken*.
-//! Rules, timers and limits are no commands.
+//! Rules, timers and limits are not commands.
 //!
 //! | A command | Is dropped as overtaken |
 //! |---|---|
 //! | With a ticket | Always. Also if the ticket is older than the record, which a restart loses |
 //! | Without a ticket, or a press on another board | If it has taken over a second to arrive, unless it only makes the output safe |
 //!
-//! Without a ticket, nobody may be there to send a command again. So commands that merely overlap
-//! all count, in the order of their arrival.
+//! A client without a ticket may not send its command again. So commands that merely overlap all
+//! run, in the order of their arrival.
 
 use std::time::Duration;
 
