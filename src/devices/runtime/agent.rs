@@ -345,7 +345,11 @@ impl DeviceAgent {
             Effect::Lease(lease) => self.renew_lease(lease),
             Effect::CheckReports(check) => self.check_reports(check),
             Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
-            Effect::Save { changes, durable, left_on } => self.save(&changes, durable, left_on),
+            // After the stop, `solder fail-safe` relies on the files. Another write would erase
+            // what `mark_stopped` has recorded.
+            Effect::Save { .. } | Effect::SaveDurable(_) if self.waiters.has_stopped => {}
+            Effect::Save { changes, left_on } => self.save(&changes, left_on),
+            Effect::SaveDurable(outputs) => self.save_durable(outputs),
             Effect::SaveGuards(guards) => self.save_guards(guards),
             Effect::SaveRestarts(counts) => self.save_restarts(counts),
             Effect::Reply { id, outcome, state, is_replicated, control } => {
@@ -410,22 +414,15 @@ impl DeviceAgent {
         });
     }
 
-    /// Saves `changes` so that they survive a crash, and the rest so that it survives a power cut.
-    fn save(
-        &mut self,
-        changes: &Changes<SavedState>,
-        durable: Option<SavedOutputs>,
-        left_on: LeftOnOutputs,
-    ) {
-        // After the stop, `solder fail-safe` relies on the files. Another write would erase what
-        // `mark_stopped` has recorded.
-        if self.waiters.has_stopped {
-            return;
-        }
+    fn save(&mut self, changes: &Changes<SavedState>, left_on: LeftOnOutputs) {
+        let write = self.files.save(&mut self.live_outputs, changes, left_on);
+        self.spawn(write, |agent, _, ()| agent.controller.saved());
+    }
 
-        let write = self.files.save(&mut self.live_outputs, changes, durable, left_on);
-        self.spawn(write, |agent, now, result| {
-            agent.controller.saved(now, result.map_err(EffectError::new));
+    fn save_durable(&mut self, outputs: Option<SavedOutputs>) {
+        let files = self.files.clone();
+        self.spawn(unblock(move || files.save_durable(outputs)), |agent, now, result| {
+            agent.controller.durable_saved(now, result.map_err(EffectError::new));
         });
     }
 

@@ -21,14 +21,11 @@ use std::io::Write as _;
 use std::mem;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
-use std::time::Duration;
 
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
-use solder_base::signal::within;
 use solder_base::system::runtime_directory;
 use solder_datadir::board;
 use solder_datadir::board::record::{CheckedFile, FileError, OUTPUTS, with_checksum};
@@ -39,9 +36,6 @@ use super::markers::Marker;
 
 const LIVE_FILE: &str = "devices.live";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-
-/// A save that takes longer than this has stalled. Slow SD cards need up to a second for a sync.
-const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The content of `devices.toml`.
 #[derive(Default, Serialize, Deserialize)]
@@ -162,70 +156,31 @@ impl StateFiles {
         Some(live)
     }
 
-    /// Applies changes to `live`, and returns the work that writes the files. An empty `durable`
-    /// deletes `devices.toml`. Only errors of that file are returned.
+    /// Applies changes to `live`, and returns the work that writes `devices.live`.
     pub(super) fn save(
         &self,
         live: &mut EncodedMap,
         changes: &Changes<SavedState>,
-        durable: Option<SavedOutputs>,
         left_on: LeftOnOutputs,
-    ) -> impl Future<Output = Result<(), FileError>> + use<> {
+    ) -> impl Future<Output = ()> + use<> {
         live.update(changes, |saved| Some(saved));
-        let outputs: Arc<str> = live.to_json().into();
+        let outputs = live.to_json();
         let has_outputs = !live.is_empty();
         self.queue_markers(changes, left_on);
 
         let files = self.clone();
-        let written = outputs.clone();
-        let write = unblock(move || {
+        unblock(move || {
             let empty = LiveFile { lacks_store: files.lacks_store, ..files.empty_live() };
-            files.write_live_json(json_with(&empty, "outputs", &written), has_outputs);
-            files.write_markers();
-            durable.map_or(Ok(()), |outputs| files.write_durable(outputs))
-        });
-
-        let files = self.clone();
-        async move { files.guard_against_stall(&outputs, STALL_TIMEOUT, write).await }
+            files.write_live_json(json_with(&empty, "outputs", &outputs), has_outputs);
+        })
     }
 
-    /// While a save has stalled, outputs keep switching, and no later save can record their
-    /// deadlines. So `devices.live` shows every output as timed, and a crash switches all off.
-    async fn guard_against_stall<T>(
-        &self,
-        outputs_json: &str,
-        timeout: Duration,
-        write: impl Future<Output = T>,
-    ) -> T {
-        let mut write = pin!(write);
-        if let Some(result) = within(timeout, &mut write).await {
-            return result;
-        }
+    /// Writes the markers that `save` has queued, and then `devices.toml`, if there are `outputs`.
+    /// An empty map deletes that file. Only errors of that file are returned.
+    pub(super) fn save_durable(&self, outputs: Option<SavedOutputs>) -> Result<(), FileError> {
+        self.write_markers();
 
-        let all: SavedOutputs = serde_json::from_str(outputs_json).expect("`save` has encoded it");
-        let mut in_doubt = all.clone();
-        for saved in in_doubt.values_mut() {
-            saved.timed = true;
-            saved.millionths = 0;
-        }
-        self.replace_live_outputs(in_doubt).await;
-
-        let result = write.await;
-        self.replace_live_outputs(all).await;
-        result
-    }
-
-    async fn replace_live_outputs(&self, outputs: SavedOutputs) {
-        let files = self.clone();
-        let replace = move || {
-            if let Some(live) = files.read_live() {
-                files.write_live(&LiveFile { outputs, ..live });
-            }
-        };
-        unblock(replace).await;
-    }
-
-    fn write_durable(&self, outputs: SavedOutputs) -> Result<(), FileError> {
+        let Some(outputs) = outputs else { return Ok(()) };
         let file = OUTPUTS.file(&self.data_dir);
         if outputs.is_empty() { file.remove() } else { file.store_toml(&DurableFile { outputs }) }
     }
@@ -304,8 +259,11 @@ impl StateFiles {
             true
         });
 
-        // Only one save runs at a time, so none has been queued since.
-        *self.unwritten_markers() = markers;
+        // Markers that were queued in the meantime are newer than those that have failed.
+        let mut queued = self.unwritten_markers();
+        markers.left_on.append(&mut queued.left_on);
+        markers.timed.append(&mut queued.timed);
+        *queued = markers;
     }
 
     fn unwritten_markers(&self) -> MutexGuard<'_, Markers> {
@@ -378,8 +336,8 @@ mod tests {
 
     fn save(files: &StateFiles, all: SavedOutputs, durable: Option<SavedOutputs>) {
         let changes = Changes::complete(all);
-        let write = files.save(&mut EncodedMap::default(), &changes, durable, LeftOnOutputs::new());
-        async_io::block_on(write).expect("free space");
+        async_io::block_on(files.save(&mut EncodedMap::default(), &changes, LeftOnOutputs::new()));
+        files.save_durable(durable).expect("free space");
     }
 
     #[test]
@@ -432,24 +390,6 @@ mod tests {
         files.lacks_store = true;
         save(&files, lamp(2), None);
         assert_eq!(complete_states(dir.path(), "a"), None);
-    }
-
-    #[test]
-    fn every_output_counts_as_timed_while_a_save_has_stalled() {
-        let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let files = StateFiles::new(dir.path(), "a");
-        save(&files, lamp(1), None);
-
-        let outputs = serde_json::to_string(&lamp(1)).unwrap();
-        let stall_until_timed = async {
-            while !files.read_live().is_some_and(|live| live.outputs["lamp"].timed) {
-                futures_lite::future::yield_now().await;
-            }
-        };
-        let save = files.guard_against_stall(&outputs, Duration::ZERO, stall_until_timed);
-        async_io::block_on(within(Duration::from_secs(30), save)).expect("the lamp is timed");
-
-        assert_eq!(files.read_live().expect("an intact file").outputs, lamp(1));
     }
 
     #[test]

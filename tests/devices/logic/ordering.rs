@@ -14,9 +14,8 @@
 //!
 //! - A put may follow a later command that was given on `b0` itself, as the manual says of a board
 //!   that is cut off.
-//! - A power cut can lose the board's last writes, and so can a crash during a slow sync. The board
-//!   may then start at the level of an older put. A real server switches its outputs off instead if
-//!   that sync had taken two seconds, which the simulator omits.
+//! - A power cut can lose the board's last writes. The board may then start at the level of an
+//!   older put.
 //! - A delayed "off" has no level of its own.
 
 use std::ops::Range;
@@ -151,13 +150,8 @@ impl World {
 
     fn may_start_with_older_state(&self) -> bool {
         let board = &self.boards[LAMP_BOARD];
-        let has_had_slow_disk = !board.faults.slow_disk_until.is_zero();
-        let may_have_lost_writes = match board.last_exit {
-            Some(Exit::PowerCut) => true,
-            Some(Exit::Crash) => has_had_slow_disk,
-            Some(Exit::Stop) | None => false,
-        };
-        may_have_lost_writes && board.outputs["relay"].last_driver_call.is_none()
+        let has_lost_power = matches!(board.last_exit, Some(Exit::PowerCut));
+        has_lost_power && board.outputs["relay"].last_driver_call.is_none()
     }
 
     fn has_call_after(&self, put: &Command) -> bool {

@@ -102,9 +102,12 @@ pub enum Effect {
     /// Propose a transaction that reports these devices: `written`. If the store is full, it may
     /// use the given reserve.
     Write { request: TxnRequest, devices: Vec<String>, reserve: Option<ReservePurpose> },
-    /// Apply `changes` to the state that survives a crash. Then write `durable`, if given, where it
-    /// survives a power cut, as `left_on` must: `saved`.
-    Save { changes: Changes<SavedState>, durable: Option<SavedOutputs>, left_on: LeftOnOutputs },
+    /// Apply `changes` to the state that survives a crash, without a sync: `saved`. Queue the
+    /// *markers*, which tell after a power cut whether an output had a deadline or was left on.
+    Save { changes: Changes<SavedState>, left_on: LeftOnOutputs },
+    /// Write the queued markers, and then these states, if given, so that they survive a power cut:
+    /// `durable_saved`.
+    SaveDurable(Option<SavedOutputs>),
     /// Replace the guard file, so that it survives a power cut: `guards_saved`.
     SaveGuards(Guards),
     /// Replace the counts of restarts, so that they survive a power cut: `restarts_saved`.

@@ -33,9 +33,10 @@ impl Controller {
         self.retired.poll(devices, state_files, guards, timer);
 
         effects.extend(guards.poll(devices, timer));
-        let save = state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer));
-        self.rewind.may_have_changed |= save.is_some();
-        effects.extend(save);
+        let saves =
+            state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer));
+        self.rewind.may_have_changed |= !saves.is_empty();
+        effects.extend(saves);
         effects.extend(publisher.poll_lease(devices, board, timer));
         effects.extend(publisher.poll_write(devices, guards, board, timer));
     }
@@ -78,9 +79,15 @@ impl Controller {
         }
     }
 
-    /// [`Effect::Save`](super::Effect::Save) has finished. An error refers to the durable file.
-    pub fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
-        self.state_files.saved(now, result);
+    /// [`Effect::Save`](super::Effect::Save) has finished.
+    pub fn saved(&mut self) {
+        self.state_files.saved();
+    }
+
+    /// The result of [`Effect::SaveDurable`](super::Effect::SaveDurable). An error refers to the
+    /// durable file.
+    pub fn durable_saved(&mut self, now: Duration, result: Result<(), EffectError>) {
+        self.state_files.durable_saved(now, result);
 
         // See `must_stay` in `StateFiles`.
         if !self.link.has_synced() {

@@ -484,13 +484,16 @@ impl BoardPair {
             Effect::Write { request, devices, .. } => {
                 controller.written(uptime, &devices, store.txn(&request).map(drop));
             }
-            Effect::Save { changes, durable, .. } => {
+            Effect::Save { changes, .. } => {
                 changes.apply_to(&mut member.volatile_file);
+                controller.saved();
+            }
+            Effect::SaveDurable(durable) => {
                 if let Some(durable) = durable {
                     member.durable_file = durable;
                     member.durable_writes += 1;
                 }
-                controller.saved(uptime, Ok(()));
+                controller.durable_saved(uptime, Ok(()));
             }
             Effect::SaveRestarts(_) => controller.restarts_saved(Ok(())),
             Effect::SaveGuards(guards) => {

@@ -44,9 +44,9 @@ impl World {
             Effect::Write { request, devices, reserve } => {
                 self.write_keys(board_id, request, devices, reserve);
             }
-            Effect::Save { changes, durable, .. } => {
-                self.save_outputs(board_id, uptime, changes, durable)
-            }
+            Effect::Save { changes, .. } => self.save_volatile_file(board_id, changes),
+            Effect::SaveDurable(Some(outputs)) => self.save_durable_file(board_id, outputs),
+            Effect::SaveDurable(None) => self.controller(board_id).durable_saved(uptime, Ok(())),
             Effect::SaveRestarts(_) => self.controller(board_id).restarts_saved(Ok(())),
             Effect::SaveGuards(guards) => self.save_guards(board_id, guards),
             Effect::Reply { id, outcome, .. } if id >= FIRST_NUMBER_COMMAND_ID => {
@@ -198,30 +198,18 @@ impl World {
         });
     }
 
-    /// Writes `changes` to the volatile file, and syncs `durable` to the disk.
     /// The volatile file survives a crash, but not a power cut.
-    fn save_outputs(
-        &mut self,
-        board_id: BoardId,
-        uptime: Duration,
-        changes: Changes<SavedState>,
-        durable: Option<SavedOutputs>,
-    ) {
+    fn save_volatile_file(&mut self, board_id: BoardId, changes: Changes<SavedState>) {
         changes.apply_to(&mut self.boards[board_id].volatile_file);
-        match durable {
-            Some(durable) => self.save_durable_file(board_id, durable),
-            // Runs with a model finish most unsynced writes immediately.
-            None if self.has_model() && !one_in(&mut self.rng, 8) => {
-                self.controller(board_id).saved(uptime, Ok(()));
-            }
-            None => {
-                let delay = self.random_duration(DISK_LATENCY_MAX);
-                self.schedule_unless_process_exits(board_id, delay, move |world| {
-                    world
-                        .with_controller(board_id, |controller, now| controller.saved(now, Ok(())));
-                });
-            }
+
+        // Runs with a model finish most unsynced writes immediately.
+        if self.has_model() && !one_in(&mut self.rng, 8) {
+            return self.controller(board_id).saved();
         }
+        let delay = self.random_duration(DISK_LATENCY_MAX);
+        self.schedule_unless_process_exits(board_id, delay, move |world| {
+            world.with_controller(board_id, |controller, _| controller.saved());
+        });
     }
 
     fn save_durable_file(&mut self, board_id: BoardId, durable: SavedOutputs) {
@@ -232,7 +220,8 @@ impl World {
                 world.trace(|| format!("b{board_id} has saved {durable:?}"));
                 world.boards[board_id].durable_file = durable;
             }
-            world.with_controller(board_id, |controller, now| controller.saved(now, result));
+            world
+                .with_controller(board_id, |controller, now| controller.durable_saved(now, result));
         });
     }
 

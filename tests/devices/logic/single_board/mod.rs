@@ -60,8 +60,10 @@ struct SingleBoard {
     restart_counts: RestartCounts,
     /// Makes each write of `restart_counts` fail.
     is_disk_broken: bool,
-    /// Leaves it to the test to finish each write of `restart_counts`.
+    /// Leaves it to the test to finish each write of `restart_counts` or of the durable state file.
     is_disk_stalled: bool,
+    /// The state file that survives a crash. A test can pass it to `start_with_file`.
+    volatile_file: SavedOutputs,
 }
 
 impl SingleBoard {
@@ -252,8 +254,12 @@ impl SingleBoard {
             Effect::Write { request, devices, .. } => {
                 controller.written(now, &devices, self.store.txn(&request).map(drop));
             }
-            // Saves succeed, but the files are not kept. A restart has only the store.
-            Effect::Save { .. } => controller.saved(now, Ok(())),
+            Effect::Save { changes, .. } => {
+                changes.apply_to(&mut self.volatile_file);
+                controller.saved();
+            }
+            Effect::SaveDurable(_) if self.is_disk_stalled => {}
+            Effect::SaveDurable(_) => controller.durable_saved(now, Ok(())),
             Effect::SaveGuards(_) => controller.guards_saved(now, Ok(())),
             Effect::SaveRestarts(_) if self.is_disk_broken => {
                 controller.restarts_saved(Err(EffectError::new("the disk is read-only")));

@@ -131,3 +131,22 @@ fn upgrade_prefers_the_state_file_if_it_is_newer_than_the_last_command() {
         assert_eq!(hall.take_calls(), expected_call, "seen: {seen}");
     }
 }
+
+#[test]
+fn a_crash_during_a_stalled_sync_keeps_the_last_command() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+    hall.command("on");
+    hall.disconnect();
+
+    // The first of these commands starts a sync that never ends.
+    hall.is_disk_stalled = true;
+    for command in ["off", "on", "off"] {
+        hall.command(command);
+        hall.wait(millis(100));
+        assert_eq!(hall.volatile_file["lamp"].level().to_string(), command);
+    }
+
+    hall.calls.clear();
+    hall.start_with_file(hall.volatile_file.clone());
+    assert_eq!(hall.take_calls(), "lamp off");
+}

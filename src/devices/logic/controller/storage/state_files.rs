@@ -8,7 +8,8 @@
 //! | a file that is never synced | after each change | a crash |
 //!
 //! The last file exists because a board's own store may lack its latest writes just after a crash.
-//! It also tells the systemd unit which outputs had a running deadline.
+//! It also tells the systemd unit which outputs had a running deadline. Its writes never wait for
+//! a sync, because outputs keep switching while a sync has stalled.
 //!
 //! `device::saving` explains versions. State is *unreplicated* while the key `saved` has a lower
 //! version.
@@ -36,12 +37,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 type Versions = BTreeMap<String, u64>;
 
-/// An [`Effect::Save`] that has not finished.
-enum RunningSave {
-    /// It writes only the file that is never synced.
-    Volatile,
+/// An [`Effect::SaveDurable`] that has not finished.
+enum RunningSync {
+    /// It writes only markers.
+    Markers,
     /// It also writes these versions to the durable file.
-    Durable(Versions),
+    File(Versions),
 }
 
 /// Decides when the state files are written.
@@ -56,7 +57,11 @@ pub(crate) struct StateFiles {
     is_lost: bool,
     /// The counts of counters that are not in the config at present.
     absent_counters: SavedOutputs,
-    running: Option<RunningSave>,
+    /// An [`Effect::Save`] has not finished.
+    is_saving: bool,
+    /// A save has queued markers since the last sync started.
+    has_queued_markers: bool,
+    sync: Option<RunningSync>,
     /// The file that is never synced is out of date.
     is_dirty: bool,
     /// The changes that it has.
@@ -79,7 +84,7 @@ impl StateFiles {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.running.is_some()
+        self.is_saving || self.has_queued_markers || self.sync.is_some()
     }
 
     /// Schedules a save if the state of an output has changed.
@@ -132,9 +137,9 @@ impl StateFiles {
             return true;
         }
 
-        let is_being_written = match &self.running {
-            Some(RunningSave::Durable(versions)) => has_version(versions),
-            Some(RunningSave::Volatile) | None => false,
+        let is_being_written = match &self.sync {
+            Some(RunningSync::File(versions)) => has_version(versions),
+            Some(RunningSync::Markers) | None => false,
         };
         if !is_being_written {
             self.is_required = true;
@@ -180,28 +185,45 @@ impl StateFiles {
         board: BoardView,
         timer: &mut Deadlines,
         spend_budget: impl FnOnce(&mut Deadlines) -> bool,
-    ) -> Option<Effect> {
+    ) -> Vec<Effect> {
         self.update_wanted(devices, board);
-        if self.is_busy() {
-            return None;
+        let mut effects = Vec::new();
+        if self.is_saving {
+            return effects;
         }
 
-        let durable = self.next_durable(devices, board, timer, spend_budget);
-        let is_due = self.is_dirty && (board.is_stopping || timer.is_due(self.not_before));
-        if durable.is_none() && !is_due {
-            return None;
-        }
-
-        self.running = match &durable {
-            Some(outputs) => Some(RunningSave::Durable(versions(outputs))),
-            None => Some(RunningSave::Volatile),
+        let durable = match self.sync {
+            None => self.next_durable(devices, board, timer, spend_budget),
+            Some(_) => None,
         };
+        let is_due = self.is_dirty && (board.is_stopping || timer.is_due(self.not_before));
+        if is_due || durable.is_some() {
+            effects.push(self.start_save(devices, timer.now()));
+        }
+        if self.has_queued_markers && self.sync.is_none() {
+            effects.push(self.start_sync(durable));
+        }
+        effects
+    }
+
+    fn start_save(&mut self, devices: &Devices, now: Duration) -> Effect {
+        self.is_saving = true;
+        self.has_queued_markers = true;
         self.is_dirty = false;
-        self.not_before = timer.now() + SAVE_INTERVAL;
+        self.not_before = now + SAVE_INTERVAL;
 
         let changes = self.take_changes(devices);
         let left_on = left_on_outputs(devices, changes.entries.keys());
-        Some(Effect::Save { changes, durable, left_on })
+        Effect::Save { changes, left_on }
+    }
+
+    fn start_sync(&mut self, durable: Option<SavedOutputs>) -> Effect {
+        self.has_queued_markers = false;
+        self.sync = match &durable {
+            Some(outputs) => Some(RunningSync::File(versions(outputs))),
+            None => Some(RunningSync::Markers),
+        };
+        Effect::SaveDurable(durable)
     }
 
     /// The new states of outputs and counters, including pulses that have not been published.
@@ -306,9 +328,14 @@ impl StateFiles {
         Some(self.wanted.clone())
     }
 
-    /// `Effect::Save` has finished. An error refers to the durable file.
-    pub(crate) fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
-        let Some(RunningSave::Durable(written)) = self.running.take() else { return };
+    /// [`Effect::Save`] has finished.
+    pub(crate) fn saved(&mut self) {
+        self.is_saving = false;
+    }
+
+    /// [`Effect::SaveDurable`] has finished. An error refers to the durable file.
+    pub(crate) fn durable_saved(&mut self, now: Duration, result: Result<(), EffectError>) {
+        let Some(RunningSync::File(written)) = self.sync.take() else { return };
 
         match result {
             Ok(()) => {
