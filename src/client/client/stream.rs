@@ -7,6 +7,7 @@ use super::connection::Connection;
 use super::response::to_client_error;
 use super::{ClientError, Endpoint};
 use crate::rpc::{self, Kind, Message, StreamMessage, Value};
+use memchr::memchr;
 
 /// An open streaming call. Dropping it ends the call.
 pub struct Stream {
@@ -84,7 +85,7 @@ impl Stream {
     /// Removes the first line from the buffer, if the line is complete.
     fn take_line(&mut self) -> Option<Vec<u8>> {
         let unscanned = &self.buffer[self.scanned_bytes..];
-        let line_end = match unscanned.iter().position(|byte| *byte == b'\n') {
+        let line_end = match memchr(b'\n', unscanned) {
             Some(offset) => self.scanned_bytes + offset + 1,
             None if self.ended && !self.buffer.is_empty() => self.buffer.len(),
             None => {

@@ -28,6 +28,10 @@ pub fn quote(bytes: &[u8]) -> String {
 }
 
 fn quote_char(out: &mut String, char: char) {
+    // Most text is ASCII, which needs no lookup in Unicode's tables.
+    if matches!(char, ' '..='~') && !matches!(char, '"' | '\\') {
+        return out.push(char);
+    }
     if let Some(index) = ESCAPED_BYTES.iter().position(|byte| char::from(*byte) == char) {
         out.extend(['\\', ESCAPE_LETTERS[index].into()]);
         return;

@@ -274,16 +274,17 @@ fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
 pub(crate) fn parse_document(file: &str, sections: Sections) -> Result<Vec<FileEntry>, FileError> {
     let document = DeTable::parse(file).map_err(|error| syntax_error(file, &error))?;
 
+    let lines = LineIndex::new(file);
     let mut entries = Vec::new();
     for (key, value) in document.get_ref() {
         if let DeValue::Table(tables) = value.get_ref()
             && let Some(kind) = sections.find_table_kind(key.get_ref())
         {
             for (name, table) in tables {
-                entries.extend(parse_table(file, kind, name, table.get_ref())?);
+                entries.extend(parse_table(&lines, kind, name, table.get_ref())?);
             }
         } else {
-            entries.push(parse_entry(file, None, key, value.get_ref())?);
+            entries.push(parse_entry(&lines, None, key, value.get_ref())?);
         }
     }
 
@@ -294,7 +295,7 @@ pub(crate) fn parse_document(file: &str, sections: Sections) -> Result<Vec<FileE
 /// Adds the line number, and an example that suits the line, to an error from the TOML parser.
 fn syntax_error(file: &str, error: &toml::de::Error) -> FileError {
     let offset = error.span().map_or(0, |span| span.start);
-    let line = line_number(file, offset);
+    let line = LineIndex::new(file).line_at(offset);
 
     // The parser's errors have no kind, only a message.
     if error.message() == "duplicate key" {
@@ -307,19 +308,28 @@ fn syntax_error(file: &str, error: &toml::de::Error) -> FileError {
     LineError::Syntax { message: error.message().replace('\n', ", "), is_table_header }.at(line)
 }
 
-/// Returns the line that contains the byte at `offset`, counted from 1.
-fn line_number(file: &str, offset: usize) -> usize {
-    1 + file.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+/// The offsets of a file's line ends.
+struct LineIndex(Vec<usize>);
+
+impl LineIndex {
+    fn new(file: &str) -> LineIndex {
+        LineIndex(file.match_indices('\n').map(|(offset, _)| offset).collect())
+    }
+
+    /// Returns the line that contains the byte at `offset`, counted from 1.
+    fn line_at(&self, offset: usize) -> usize {
+        1 + self.0.partition_point(|&end| end < offset)
+    }
 }
 
 /// Returns the entries of one table.
 fn parse_table(
-    file: &str,
+    lines: &LineIndex,
     kind: &'static TableKind,
     name: &Spanned<DeString<'_>>,
     value: &DeValue<'_>,
 ) -> Result<Vec<FileEntry>, FileError> {
-    let line = line_number(file, name.span().start);
+    let line = lines.line_at(name.span().start);
     let name = name.get_ref().to_string();
     let DeValue::Table(settings) = value else {
         return Err(LineError::NotATable { kind, name }.at(line));
@@ -332,17 +342,17 @@ fn parse_table(
 
     settings
         .iter()
-        .map(|(key, value)| parse_entry(file, Some(table.clone()), key, value.get_ref()))
+        .map(|(key, value)| parse_entry(lines, Some(table.clone()), key, value.get_ref()))
         .collect()
 }
 
 fn parse_entry(
-    file: &str,
+    lines: &LineIndex,
     table: Option<TableName>,
     key: &Spanned<DeString<'_>>,
     value: &DeValue<'_>,
 ) -> Result<FileEntry, FileError> {
-    let line = line_number(file, key.span().start);
+    let line = lines.line_at(key.span().start);
     let key = key.get_ref().to_string();
 
     let invalid = |source| LineError::Value { key: key.clone(), source }.at(line);
