@@ -107,8 +107,8 @@ fn sends_each_state_and_then_one_event_for_each_change() {
     watch.expect(&["m0/button on", "m0/button off"]);
 
     board.cli.ok("gpio set m0/lamp on");
-    let (_, mut event) = watch.next_event().unwrap();
-    assert_eq!(event.as_object_mut().unwrap().remove("device"), Some(json!("m0/lamp")));
+    let (_, event) = watch.next_event().unwrap();
+    assert_eq!(event["device"], "m0/lamp");
     let shown = board.http("GET", "/devices/m0/lamp", "");
     assert_eq!(event, serde_json::from_slice::<Value>(&shown.body).unwrap());
 

@@ -197,14 +197,26 @@ impl View {
     /// Like `read_boards`, for the board of one device. If that device has a report, the result has
     /// no other devices.
     pub async fn read_device(&self, device: &DeviceName) -> Result<DeviceRegistry, Error> {
+        match self.read_if_reported(device, self.cluster().is_current()).await? {
+            Some(registry) => Ok(registry),
+            None => self.read_boards([device.board.as_str()]).await,
+        }
+    }
+
+    /// Returns `None` if the device has no report. Its name may then be inexact, and only other
+    /// devices show whether its board is online.
+    async fn read_if_reported(
+        &self,
+        device: &DeviceName,
+        is_current: bool,
+    ) -> Result<Option<DeviceRegistry>, Error> {
         let rows = KeyReader::new(self.cluster()).read_device(device).await?;
 
-        // Otherwise the name may be inexact, and only other devices show if the board is online.
         let report_key = device.key(&KeyPart::Info);
         if !rows.iter().any(|row| row.key == report_key) {
-            return self.read_boards([device.board.as_str()]).await;
+            return Ok(None);
         }
-        Ok(self.build_registry(rows, None, self.cluster().is_current(), Some(device)).await)
+        Ok(Some(self.build_registry(rows, None, is_current, Some(device)).await))
     }
 
     /// Reads a board's list, and the keys of its devices, from this server's own store.
@@ -229,11 +241,25 @@ impl View {
     /// If this server is cut off from the cluster, its own devices are still current. All others
     /// have their last known state.
     pub async fn read(&self) -> Result<DeviceRegistry, Error> {
-        let cluster = &self.0.cluster;
-        let is_current = cluster.is_current()
-            && within(cluster.call_timeouts().quorum, cluster.read_barrier()).await == Some(Ok(()));
-        let (registry, _) = self.read_local(is_current).await?;
+        let (registry, _) = self.read_local(self.catch_up().await).await?;
         Ok(registry)
+    }
+
+    /// Like `read`. If a device with exactly this name has a report, the result has no other devices.
+    pub async fn read_for(&self, device: &DeviceName) -> Result<DeviceRegistry, Error> {
+        let is_current = self.catch_up().await;
+        match self.read_if_reported(device, is_current).await? {
+            Some(registry) if registry.state(device).is_some() => Ok(registry),
+            _ => Ok(self.read_local(is_current).await?.0),
+        }
+    }
+
+    /// Waits until this server's store has every acknowledged change. Returns false if the server is
+    /// cut off.
+    async fn catch_up(&self) -> bool {
+        let cluster = self.cluster();
+        cluster.is_current()
+            && within(cluster.call_timeouts().quorum, cluster.read_barrier()).await == Some(Ok(()))
     }
 
     async fn read_local(

@@ -28,6 +28,7 @@ mod watch;
 
 use std::time::Duration;
 
+use serde::Serialize;
 use solder_api::Api;
 use solder_api::auth::{Caller, Needs, UserRule};
 use solder_api::codec::text::bad_request;
@@ -42,7 +43,7 @@ use solder_base::types::{Bytes, Error, KeyRange};
 use solder_client::internal::ErrorClass;
 use solder_client::rpc::Condition;
 use solder_device_logic::{
-    BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
+    BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, DeviceState, KeyPart, Overview,
     token_of_client,
 };
 use solder_device_runtime::{
@@ -72,6 +73,14 @@ const NOTES_MAX: usize = 20;
 
 /// The lists that cover all devices, or a device's history.
 const DEVICE_LIST: ListKind = ListKind::paced("devices");
+
+/// The JSON of a single device. A deleted device has only its name.
+#[derive(Serialize)]
+struct NamedState<'a> {
+    device: String,
+    #[serde(flatten)]
+    state: Option<&'a DeviceState>,
+}
 
 /// Returns the device with exactly this name if a command waits for it. It need not exist.
 async fn waiting_device(

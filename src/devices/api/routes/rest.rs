@@ -29,14 +29,16 @@ use solder_base::input;
 use solder_base::signal::within;
 use solder_client::internal::TICKET_HEADER;
 use solder_device_logic::Overview;
-use solder_device_runtime::{Command, IfOffline, ReplyState, Ticket, sensor_names};
+use solder_device_runtime::{
+    Command, IfOffline, ReplyState, Ticket, parse_device_name, sensor_names,
+};
 use solder_http::{BodyError, Closed, decode_path};
 
 use super::target::{CommandTarget, resolve_name};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, DEVICE_LIST, Exchange, HandlerError, HandlerResult,
-    ReadScope, bad_request, command_request, hide_unreadable, overview, send_command, view,
-    waiting_device, watch, withdraw,
+    NamedState, ReadScope, bad_request, command_request, hide_unreadable, overview, send_command,
+    view, waiting_device, watch, withdraw,
 };
 use crate::api::keys::permissions::COMMAND_BYTES_MAX;
 
@@ -128,10 +130,7 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let describe_own = Box::pin(describe_if_own(api, caller, &name));
     let own = api.share_list(OWN_DEVICE_LIST, caller, exchange, describe_own).await?;
 
-    let describe_stored = Box::pin(async {
-        let is_linearizable = true;
-        describe(&name, &overview(api, caller, is_linearizable).await?)
-    });
+    let describe_stored = Box::pin(describe_stored(api, caller, &name));
     let stored = Box::pin(api.share_list(DEVICE_LIST, caller, exchange, describe_stored));
     let response = if own.is_empty() {
         stored.await?
@@ -149,6 +148,21 @@ async fn describe_if_own(api: &Api, caller: &Caller, name: &str) -> ApiResult<Li
     }
 }
 
+async fn describe_stored(api: &Api, caller: &Caller, name: &str) -> ApiResult<List> {
+    let readable = ReadScope::for_caller(api, caller).await?;
+    let registry = match parse_device_name(name) {
+        Ok(device) if readable.contains(api, &device.to_string()) => {
+            view(api)?.read_for(&device).await?
+        }
+        // The name may be inexact, or the error must list the devices that the client may read.
+        _ => view(api)?.read().await?,
+    };
+
+    let mut overview = registry.overview();
+    hide_unreadable(api, &readable, &mut overview);
+    describe(name, &overview)
+}
+
 fn describe(name: &str, overview: &Overview) -> ApiResult<List> {
     // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so
     // has no state.
@@ -159,7 +173,7 @@ fn describe(name: &str, overview: &Overview) -> ApiResult<List> {
             format!("{device} is a free line, not a device"),
         ));
     };
-    Ok(List::json(state))
+    Ok(List::json(&NamedState { device: device.to_string(), state: Some(state) }))
 }
 
 /// Sends a command and waits for its result. A client that needs no credential may name itself with

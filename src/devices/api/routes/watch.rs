@@ -27,16 +27,15 @@ use std::{future, mem};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use serde::Serialize;
 use solder_api::codec::event_stream::{self, KEEP_ALIVE};
 use solder_api::codec::text::json_text;
 use solder_base::signal::{returning, within};
 use solder_base::time_slice::TimeSlice;
-use solder_device_logic::{DeviceEvent, DeviceName, DeviceState, EventFilter};
+use solder_device_logic::{DeviceEvent, DeviceName, EventFilter};
 use solder_device_runtime::{Subscription, parse_device_name};
 use solder_http::Closed;
 
-use super::{Api, Caller, CommandTarget, Exchange, HandlerResult, ReadScope, view};
+use super::{Api, Caller, CommandTarget, Exchange, HandlerResult, NamedState, ReadScope, view};
 
 /// The events that are sent together. A client that stops reading holds this much memory.
 const CHUNK_BYTES: usize = 8 << 10;
@@ -242,17 +241,10 @@ impl DeviceWatch<'_> {
 }
 
 fn encode_event(device: &DeviceName, event: &DeviceEvent) -> String {
-    #[derive(Serialize)]
-    struct EventData<'a> {
-        device: String,
-        #[serde(flatten)]
-        state: Option<&'a DeviceState>,
-    }
-
     let (name, state) = match event {
         DeviceEvent::Put(state) => ("put", Some(&**state)),
         DeviceEvent::Delete => ("delete", None),
     };
-    let data = json_text(&EventData { device: device.to_string(), state });
+    let data = json_text(&NamedState { device: device.to_string(), state });
     format!("event: {name}\ndata: {data}\n\n")
 }

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
-use solder_cli_base::{CliError, CliResult, ErrorCode};
+use solder_cli_base::{CliError, CliResult};
 use solder_device_logic::{DeviceName, DeviceState, Health};
 
-use super::{lookup, numeric_value, own_board, with_unit};
+use super::{numeric_value, requests, with_unit};
 
 /// A device's entry in `gpio list`, with its name and its state as a number.
 #[derive(Serialize)]
@@ -31,12 +31,7 @@ impl Report for DeviceReport<'_> {
 }
 
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
-    let overview = &own_board::read_for(&[name], session).await?.overview;
-    let device = lookup(name, overview)?;
-    let Some(state) = overview.devices.get(&device.to_string()) else {
-        return Err(CliError::other(format!("{device} is a free line, not a device"))
-            .with_code(ErrorCode::NotFound));
-    };
+    let (device, ref state) = requests::find_device(session, name).await?;
 
     // Text is only the bare state, which must not be printed unless it is current.
     if session.style.format != Format::Json {

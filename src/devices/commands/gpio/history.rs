@@ -13,7 +13,7 @@ use solder_device_logic::{DeviceKind, DeviceState};
 use solder_device_runtime::OnTime;
 
 use super::list::{LOCAL_TIME_FORMAT, describe_cause};
-use super::{lookup, requests, since};
+use super::{requests, since};
 
 /// The response of `/page/past`.
 #[derive(Deserialize)]
@@ -173,11 +173,10 @@ impl Report for HistoryReport {
 
 pub(super) async fn run(name: &str, since: Option<&str>, session: &Session) -> CliResult {
     let since = since.map(parse_since).transpose()?;
-    let mut overview = requests::overview(session).await?;
-    let device = lookup(name, &overview)?.to_string();
-    let state = overview.devices.remove(&device);
-    let is_output = state.as_ref().is_some_and(|state| state.kind == DeviceKind::Output);
-    let rounding = state.filter(|_| io::stdout().is_terminal());
+    let (device, state) = requests::find_device(session, name).await?;
+    let device = device.to_string();
+    let is_output = state.kind == DeviceKind::Output;
+    let rounding = io::stdout().is_terminal().then_some(state);
 
     let HistoryResponse { mut measured, running, events, on_time } =
         fetch(&device, since, session).await?;

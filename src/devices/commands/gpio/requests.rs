@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::Value;
 use solder_base::input;
 use solder_cli::Session;
@@ -12,6 +13,7 @@ use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_client::client::ClientError;
 use solder_client::internal::{ErrorClass, ErrorKind, Fault};
 use solder_device_logic::{Action, Command, DeviceName, DeviceState, Overview};
+use solder_device_runtime::parse_device_name;
 
 use super::response::CommandResponse;
 
@@ -84,6 +86,26 @@ pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
 pub(super) fn parse_overview(body: &str) -> CliResult<Overview> {
     serde_json::from_str(body)
         .map_err(|error| CliError::other(format!("the server's response is invalid: {error}")))
+}
+
+/// Returns the full name and the state of the device that the server resolves `name` to.
+pub(super) async fn find_device(
+    session: &Session,
+    name: &str,
+) -> CliResult<(DeviceName, DeviceState)> {
+    #[derive(Deserialize)]
+    struct Response {
+        device: Option<String>,
+        #[serde(flatten)]
+        state: DeviceState,
+    }
+
+    let typed = parse_device_name(name).map_err(CliError::usage)?;
+    let body = session.client.device(name).get().await;
+    let body = body.map_err(|error| request_error(error).of_read())?;
+
+    let Response { device, state } = serde_json::from_str(&body)?;
+    Ok((device.as_deref().and_then(DeviceName::parse).unwrap_or(typed), state))
 }
 
 pub(super) async fn device_state(session: &Session, device: &DeviceName) -> CliResult<DeviceState> {

@@ -66,8 +66,8 @@ fn watch_parameters() -> [Value; 2] {
 /// The successful response to a GET. `start` describes the first events of a watch.
 fn json_or_events(schema: Value, start: &str) -> Value {
     let events = format!(
-        "The data of the event `put` is a `Device`, with `BOARD/NAME` in the additional field \
-            `device`. The data of `delete` has only that field. {start}"
+        "The data of the event `put` is a `Device`. The data of `delete` has only the field \
+            `device`. {start}"
     );
     let mut success = response("Success. With `watch`, a stream of events.", JSON, schema);
     success["content"]["text/event-stream"] = json!({"schema": string().doc(&events)});
@@ -126,6 +126,7 @@ fn cancel_command() -> Value {
 
 pub(super) fn device_schema() -> Value {
     let properties = json!({
+        "device": string().doc("`BOARD/NAME`. A list has it as the key instead."),
         "kind": string_enum(&["input", "output", "sensor"]),
         "dims": boolean().doc("The output has levels between off and on."),
         "momentary": boolean().doc("The output only pulses."),
