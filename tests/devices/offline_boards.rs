@@ -1,7 +1,10 @@
 //! The status, the device list, `/kv` and limits agree on whether a board is offline.
 
-use test_support::Cluster;
+use std::time::Duration;
+
+use serde_json::Value;
 use test_support::http::{Connection, Response};
+use test_support::{Cluster, wait};
 
 use super::fixture::{
     input_config, output_config, read_key, restart_with_config, start_cluster, wait_for_state,
@@ -53,6 +56,37 @@ fn start_with_lamp() -> Cluster {
 
 fn get(cluster: &Cluster, path: &str) -> Response {
     Connection::open(cluster.address(0)).unwrap().send("GET", path, &[], b"")
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_single_device_has_the_same_state_as_in_the_list() {
+    let mut cluster = start_with_lamp();
+    let cli = cluster.cli(0);
+    cli.ok("put devices/m1/lamp/label Porch");
+    cli.ok("gpio rule m1/lamp night --while '22:00 to 06:00'");
+
+    let json = |cluster: &Cluster, path| {
+        serde_json::from_slice::<Value>(&get(cluster, path).body).unwrap()
+    };
+    let wait_for_agreement = |cluster: &Cluster, health: &str| {
+        for path in ["/devices/m1/lamp", "/devices/M1/GPIO17"] {
+            wait::until_ok(Duration::from_secs(30), || {
+                let mut listed = json(cluster, "/devices")["devices"]["m1/lamp"].take();
+                listed["device"] = "m1/lamp".into();
+                let single = json(cluster, path);
+                if single == listed && listed["health"] == health {
+                    Ok(())
+                } else {
+                    Err(format!("{path} is {single}, and the list has {listed}"))
+                }
+            });
+        }
+    };
+
+    wait_for_agreement(&cluster, "healthy");
+    cluster.kill(1);
+    wait_for_agreement(&cluster, "away");
 }
 
 fn watch_lamp(cluster: &Cluster) -> Connection {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Instant;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use test_support::http::{Connection, Request, Stream};
 use test_support::{Cluster, Server, wait};
 
