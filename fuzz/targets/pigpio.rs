@@ -28,7 +28,7 @@ pub fn pigpio_session(data: &[u8]) {
     let (agent, _) = AgentHandle::new(0);
     let ignores_first_off = read_size % 2 == 1;
     let server = PigpioServer::new(PinBackend::Local(agent), ignores_first_off);
-    let _ = block_on(server.serve_stream(&mut client));
+    let _ = block_on(server.serve_stream(&mut client, Default::default));
 
     let expected = complete_requests(requests);
     assert_eq!(client.responses.len(), expected.len() * REQUEST_BYTES);

@@ -2,16 +2,16 @@
 
 use std::net::Shutdown;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use smol::block_on;
 use solder_base::signal::{join_all, within};
 use solder_client::{Client, Error};
 use test_support::http::{Connection, Response};
 use test_support::server::free_address;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, assert_contains, wait};
 
-use super::fixture::pigpio::{Command, LOW, PigpioClient};
+use super::fixture::pigpio::{Command, HIGH, LOW, PigpioClient};
 use super::fixture::{restart, restart_with_config, set_config, wait_for_lines};
 
 const DEVICES: &str = "
@@ -20,7 +20,15 @@ gpio = 'simulated'
 lamp = { line = 'GPIO17', direction = 'output' }
 button = { line = 'GPIO4', direction = 'input' }
 target = { virtual = true, min = 5, max = 30 }
+up = { line = 'GPIO22', direction = 'output', interlock = 'blind' }
+down = { line = 'GPIO23', direction = 'output', interlock = 'blind' }
 ";
+
+/// A command that takes longer is delayed.
+const DELAY_MIN: Duration = Duration::from_secs(1);
+
+/// The time between two commands that must not count as simultaneous.
+const GAP: Duration = Duration::from_millis(1500);
 
 /// Starts three boards, of which `m0` has the devices and leads.
 fn start_cluster() -> Cluster {
@@ -141,13 +149,91 @@ fn clients_that_still_wait_send_their_overtaken_commands_again() {
             let lamp = block_on(builder.connect(address)).unwrap().device("m0/lamp");
             scope.spawn(move || {
                 for _ in 0..3 {
-                    block_on(lamp.toggle()).unwrap();
+                    // A busy machine can delay an attempt for so long that the client gives up.
+                    wait::until("the toggle succeeds", || {
+                        let started = Instant::now();
+                        let Err(error) = block_on(lamp.toggle()) else { return true };
+                        assert!(started.elapsed() > DELAY_MIN, "{error}");
+                        assert_contains(&error.to_string(), "came first");
+                        false
+                    });
                 }
             });
         }
     });
 
     assert_eq!(state(&cluster, "lamp"), "on");
+}
+
+#[test]
+#[ignore = "slow"]
+fn waiting_clients_of_a_frozen_board_do_not_undo_a_later_command() {
+    let mut cluster = start_cluster();
+    let pigpio = free_address();
+    restart_with_config(&mut cluster, 1, &format!("pigpio = '{pigpio}=m0'"));
+    cluster.cli(1).retry("gpio set m0/lamp off");
+
+    let builder = Client::builder().timeout(wait::TIMEOUT);
+    let lamp = block_on(builder.connect(cluster.address(1).to_string())).unwrap().device("m0/lamp");
+    let mut pins = PigpioClient::connect(pigpio);
+    let mut http = Connection::open(cluster.address(1)).unwrap();
+
+    cluster.pause(1);
+    http.request("PUT", "/devices/m0/lamp", &[], b"on");
+    thread::scope(|scope| {
+        let with_ticket = scope.spawn(|| block_on(lamp.on()));
+        let pin = scope.spawn(|| pins.call(Command::Write, 17, HIGH));
+        thread::sleep(GAP);
+        cluster.cli(2).ok("gpio set m0/lamp off");
+        cluster.resume(1);
+
+        assert!(with_ticket.join().unwrap().is_err());
+        assert!(pin.join().unwrap() < 0);
+    });
+
+    assert_ne!(http.receive().status, 200);
+    assert_eq!(state(&cluster, "lamp"), "off");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_later_of_two_commands_for_a_frozen_board_wins() {
+    let cluster = start_cluster();
+    cluster.move_leader_to(2);
+
+    for ((first, older), (second, newer)) in [
+        (("lamp", "on"), ("lamp", "off")),
+        (("target", "30"), ("target", "20")),
+        (("up", "on"), ("down", "on")),
+    ] {
+        let command =
+            |board, device, value| cluster.cli(board).run(format!("gpio set m0/{device} {value}"));
+
+        // On a busy machine, the frozen board can count as offline before the second command.
+        wait::until("the later command succeeds", || {
+            cluster.pause(0);
+            thread::scope(|scope| {
+                scope.spawn(|| command(1, first, older));
+                thread::sleep(GAP);
+                let later = scope.spawn(|| command(2, second, newer));
+                thread::sleep(GAP);
+                cluster.resume(0);
+                later.join().unwrap().is_success()
+            })
+        });
+        assert_eq!(state(&cluster, second), newer);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_ticket_is_void_after_a_later_command_for_its_interlock() {
+    let cluster = start_cluster();
+    let ticket = ticket(&cluster, 1);
+    cluster.cli(0).ok("gpio set m0/down on");
+
+    assert_eq!(send(&cluster, 1, "up", "on", &ticket).header("Solder-Error"), Some("overtaken"));
+    assert_eq!(state(&cluster, "down"), "on");
 }
 
 #[test]

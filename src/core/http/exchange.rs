@@ -6,6 +6,7 @@
 
 use std::io::IoSlice;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use solder_base::budget::BudgetPermit;
 
@@ -181,7 +182,12 @@ impl<'a> Exchange<'a> {
 
     /// Returns true if the request has waited for this server, and its client has hung up since.
     pub fn is_abandoned(&self) -> bool {
-        self.connection.socket.has_given_up()
+        self.connection.socket.receive_delay().is_abandoned
+    }
+
+    /// Returns how long the request has waited for this server. Less than a second counts as zero.
+    pub fn waited(&self) -> Duration {
+        self.connection.socket.receive_delay().waited
     }
 
     /// Returns true if the server is shutting down and only finishes requests that are in flight.

@@ -24,7 +24,6 @@ mod body;
 mod connection;
 mod exchange;
 mod guard;
-mod hang_up;
 mod head;
 mod http1;
 #[cfg(feature = "grpc")]

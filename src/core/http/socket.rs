@@ -23,11 +23,12 @@ use rustix::io::{read, retry_on_intr};
 use rustix::net::{self, RecvFlags, SendFlags, Shutdown};
 use socket2::Socket;
 use solder_base::budget::BudgetPermit;
+use solder_base::system::{ReceiveDelay, receive_delay};
 use solder_base::tls::Revocations;
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
+use super::socket_owner;
 use super::tls::{HandshakeWorker, RECORD_BYTES, TlsSession};
-use super::{hang_up, socket_owner};
 
 /// After this many reads in a row, a connection waits for the next poll of all sockets. Otherwise a
 /// client that always has more input would keep the main thread to itself.
@@ -222,8 +223,8 @@ impl ClientSocket {
         let _ = net::shutdown(&self.stream, Shutdown::Write);
     }
 
-    pub(super) fn has_given_up(&self) -> bool {
-        hang_up::has_given_up(&self.stream)
+    pub(super) fn receive_delay(&self) -> ReceiveDelay {
+        receive_delay(&self.stream)
     }
 
     /// Returns once there may be something to read.

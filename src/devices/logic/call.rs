@@ -78,9 +78,9 @@ pub struct Call {
     pub command: String,
     /// The name of the client, as in [`Report::by`](crate::Report::by).
     pub client: String,
-    /// The age of the command's ticket, or else of the command.
+    /// The time since the sender has received the command.
     pub age: Duration,
-    pub has_ticket: bool,
+    pub ticket_age: Option<Duration>,
     /// The command must not start after this time.
     pub time_left: Duration,
     /// The command must not start before the recipient has acted on the keys of this revision. They

@@ -4,7 +4,7 @@
 //! to send it again.
 
 use solder_base::types::Error;
-use solder_device_logic::{Control, Failure, Outcome, StoredCommand};
+use solder_device_logic::{Control, DeviceName, Failure, Outcome, StoredCommand};
 
 /// The result of a successful command.
 pub struct CommandReply {
@@ -63,7 +63,7 @@ pub enum Rejection {
     Device(#[from] Failure),
     #[error("the command arrived late, so it was dropped")]
     Late,
-    #[error("other commands for the device came first, so this command was dropped")]
+    #[error("a later command or a restart came first, so this command was dropped")]
     Overtaken,
     #[error(
         "the device's board is cut off from the cluster, and `when-cut-off` allows only wires to \
@@ -87,6 +87,12 @@ pub enum Rejection {
 pub enum OfflineError {
     #[error("{board} is offline, so the command was not sent")]
     NotSent { board: String },
+    #[error(
+        "{} is offline, so the command was not sent. An earlier command still waits for that \
+         board. To withdraw it, run `solder gpio cancel {device}`",
+        device.board
+    )]
+    EarlierCommandWaits { device: DeviceName },
     #[error("{board} did not respond within {waited_s} s, so the command was withdrawn")]
     Withdrawn { board: String, waited_s: u64 },
 }

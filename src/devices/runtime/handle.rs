@@ -47,6 +47,8 @@ pub(super) struct CommandTimes {
     /// The time of its ticket, or else of its arrival at the gateway.
     pub(super) given_at: Instant,
     pub(super) has_ticket: bool,
+    /// The latest time at which the client's board may have received it.
+    pub(super) received_at: Instant,
     /// This does not apply to the safe level.
     pub(super) expires_at: Instant,
 }
@@ -163,6 +165,11 @@ impl AgentHandle {
         (handle, AgentInbox { receiver, report_stats, has_started })
     }
 
+    /// How long this agent has recorded the order of commands.
+    pub(super) fn age(&self) -> Duration {
+        self.created_at.elapsed()
+    }
+
     /// Until the agent has read the store, it drives no output and handles no request.
     pub fn has_started(&self) -> bool {
         self.has_started.get()
@@ -177,7 +184,7 @@ impl AgentHandle {
         by: CommandSender,
         times: CommandTimes,
     ) -> Result<CommandReply, CommandError> {
-        let CommandTimes { given_at, has_ticket, expires_at } = times;
+        let CommandTimes { given_at, has_ticket, received_at, expires_at } = times;
         let is_recorded = given_at >= self.created_at;
 
         let start = move |agent: &mut DeviceAgent, now: Duration, reply: ReplySender| {
@@ -201,8 +208,15 @@ impl AgentHandle {
                 agent.start_command(now, &name, command, &by, &reply)
             };
 
-            if let Err(rejection) = started {
-                let _ = reply.try_send(Err(rejection.into()));
+            match started {
+                // A simulated press is a command only for the outputs that are wired to it.
+                Ok(()) if matches!(command, LocalCommand::Press(_)) => {}
+                Ok(()) => {
+                    // In this order, the result is never too early.
+                    let age = received_at.elapsed();
+                    agent.controller.backdate_command(&name, agent.now().saturating_sub(age));
+                }
+                Err(rejection) => drop(reply.try_send(Err(rejection.into()))),
             }
         };
 
@@ -255,6 +269,16 @@ impl AgentHandle {
     /// changed.
     pub async fn subscribe(&self) -> Receiver<()> {
         self.call_with_channel(1, |agent, _, subscriber| agent.subscribe(subscriber)).await
+    }
+
+    /// Tells whether a pigpio client would undo a later command if it switched this line on.
+    pub(super) async fn is_line_overtaken(&self, line: u32, received_at: Instant) -> bool {
+        let check = self.call(move |agent, now| {
+            let given = Given::WithoutTicket { age: received_at.elapsed() };
+            let device = agent.device_on_line(line);
+            device.is_some_and(|name| agent.controller.is_overtaken(now, &name, None, given))
+        });
+        check.await.unwrap_or(false)
     }
 
     /// Executes a call of a pigpio client. A call that has no result returns 0. A call that sets a

@@ -6,7 +6,7 @@
 //!
 //! | A driver call for | Must not follow |
 //! |---|---|
-//! | A command with a ticket | Any command that has started since the ticket |
+//! | A command with a ticket | Any command that its board has received since the ticket |
 //! | A call without a ticket, or the start button | The same, if it has taken over a second |
 //! | A put | A call that was given after the put was committed |
 //!
@@ -112,8 +112,11 @@ impl World {
     /// Checks a driver call, before the driver runs.
     pub(crate) fn check_order(&mut self, level: Level) {
         let Some(order) = &self.order else { return };
-        let starts = self.commands.iter().map(|it| it.started_at.max(it.first_applied_at));
-        let commanded_at = starts.max().flatten().max(order.stopped_at);
+        let dates = self.commands.iter().filter_map(|it| {
+            let started_at = it.started_at.max(it.first_applied_at)?;
+            Some(it.received_at.unwrap_or(started_at))
+        });
+        let commanded_at = dates.max().max(order.stopped_at);
         let is_delayed = |given_at| self.now > given_at + TRANSIT_MAX;
 
         let undoes_later = match self.command_identified_by(level).map(|id| &self.commands[id]) {

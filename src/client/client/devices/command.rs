@@ -3,7 +3,8 @@
 //! 1. Ask a board for a *ticket*, which records the present moment. That has no effect, so it fails
 //!    over like any read, and finds a board that responds.
 //! 2. Send the command with the ticket. The boards reject it as *overtaken* if the device has had
-//!    another command since. Only a client that still waits returns to step 1.
+//!    another command since. The client returns to step 1 if the commands have merely overlapped,
+//!    or if its command is "off".
 //! 3. Wait for the result, for as long as both boards are within reach.
 //!
 //! A command is sent again only if it is known to have had no effect. That applies even to "on",
@@ -31,6 +32,10 @@ const EXECUTION_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How often a command that takes long checks that the boards respond.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// An attempt that takes longer was delayed. The command that has overtaken it may be a response to
+/// that delay, such as a stop button.
+const ATTEMPT_MAX: Duration = Duration::from_secs(1);
 
 /// The longest pause before an overtaken command is sent again for the first time.
 const OVERTAKEN_DELAY: Duration = Duration::from_millis(20);
@@ -66,6 +71,7 @@ impl Device {
         let mut boards_left = self.client.pool().all().len();
         let mut overtaken_count = 0;
         loop {
+            let attempt_started = Instant::now();
             let needs_ticket = command.is_some() && !(is_off && overtaken_count >= OFF_TICKETS_MAX);
             let ticket = if needs_ticket { self.ticket().await? } else { None };
             let endpoint = self.client.current_endpoint();
@@ -78,7 +84,7 @@ impl Device {
 
             match fault.class {
                 _ if started.elapsed() >= self.client.timeout => return Err(fault),
-                ErrorClass::Overtaken => {
+                ErrorClass::Overtaken if is_off || attempt_started.elapsed() <= ATTEMPT_MAX => {
                     overtaken_count += 1;
                     let delay = overtaken_delay(if is_off { 1 } else { overtaken_count });
                     // A later attempt would probably be cut short.

@@ -6,6 +6,7 @@ mod files;
 pub mod local_server;
 mod owner;
 mod priority;
+mod receive_delay;
 mod sockets;
 mod storage;
 
@@ -20,6 +21,7 @@ pub use self::owner::{
     Owner, OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, write_as_owner,
 };
 pub use self::priority::lower_priority;
+pub use self::receive_delay::{ReceiveDelay, receive_delay};
 pub use self::sockets::{
     ListenAddress, PortReservation, explain_bind_error, host_name, listen, listen_freebind,
 };

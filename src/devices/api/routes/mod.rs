@@ -138,7 +138,7 @@ pub fn command_request(
 ) -> CommandRequest {
     let is_local = caller.is_trusted() && exchange.peer().is_loopback();
     let sender = CommandSender { name: client_name(api, caller, anonymous), is_local };
-    let request = CommandRequest::new(device, command, sender);
+    let request = CommandRequest::new(device, command, sender).after_waiting(exchange.waited());
     CommandRequest { is_abandoned: exchange.is_abandoned(), ..request }
 }
 

@@ -250,7 +250,8 @@ async fn issue_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
 pub async fn send_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     // A ticket has the store's revision, so it is only for clients that may see a device.
     ReadScope::for_caller(api, caller).await?;
-    send_json(exchange, json!({ "ticket": view(api)?.gateway().issue_ticket() })).await
+    let ticket = view(api)?.gateway().issue_ticket(exchange.waited());
+    send_json(exchange, json!({ "ticket": ticket })).await
 }
 
 /// Reads the ticket in the header of a command, if it has one.

@@ -106,8 +106,8 @@ pub(crate) enum GpioCommand {
     Rename(define::rename::RenameArgs),
     /// Print a device's state
     ///
-    /// The command fails if the current state is unknown. With -w json, it succeeds, and `value`
-    /// is null.
+    /// The command fails if the current state is unknown. With -w json, `value` is then null, and
+    /// the command fails only if the device's board is offline.
     Get {
         /// The device, as BOARD/NAME, for example kitchen/lamp.
         device: String,

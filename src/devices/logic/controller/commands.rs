@@ -11,7 +11,7 @@ use solder_base::types::Revision;
 
 use super::Controller;
 use super::common::{Cause, Timing, Urgency};
-use super::device::{DeviceSpec, Dimming, Given, Role};
+use super::device::{Device, DeviceSpec, Dimming, Given, Role};
 use super::interface::Effect;
 use super::output::{Output, Waiter};
 use crate::{
@@ -59,17 +59,35 @@ impl Controller {
         action: Option<Action>,
         given: Given,
     ) -> bool {
-        let device = self.devices.get(name);
+        let affected = self.affected_by(name, action);
         match given {
             Given::Ticket(None) => !self.config.bugs.has(DeviceBug::TicketOutlastsRestart),
-            Given::Ticket(Some(at)) => device.is_some_and(|it| it.has_command_since(at)),
+            Given::Ticket(Some(at)) => affected.iter().any(|it| it.has_command_since(at)),
             Given::WithoutTicket { age } => {
                 let is_harmless = action.is_some_and(|action| {
                     Command::Action(action).makes_safe(self.safe_level(name))
                         && !self.ends_lasting_off(name, action)
                 });
-                !is_harmless && device.is_some_and(|it| it.has_overtaken_delayed(now, age))
+                !is_harmless && affected.iter().any(|it| it.has_overtaken_delayed(now, age))
             }
+        }
+    }
+
+    /// Returns the device, or all outputs of its interlock if the command may switch it on.
+    fn affected_by(&self, name: &str, action: Option<Action>) -> Vec<&Device> {
+        let Some(device) = self.devices.get(name) else { return Vec::new() };
+        let may_switch_on = action.is_none_or(|action| action.level().is_on());
+
+        match device.interlock_group().filter(|_| may_switch_on) {
+            None => vec![device],
+            group => self.devices.values().filter(|it| it.interlock_group() == group).collect(),
+        }
+    }
+
+    /// Dates the command that has just started at its receipt by the client's board.
+    pub fn backdate_command(&mut self, name: &str, received_at: Duration) {
+        if let Some(device) = self.devices.get_mut(name) {
+            device.backdate_last_command(received_at);
         }
     }
 

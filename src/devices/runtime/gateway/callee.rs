@@ -78,7 +78,11 @@ impl Calls {
     }
 
     pub(super) fn clock(&self) -> ClockReading {
-        ClockReading::new(self.random, self.started_at.elapsed())
+        ClockReading::new(self.random, self.uptime())
+    }
+
+    pub(super) fn uptime(&self) -> Duration {
+        self.started_at.elapsed()
     }
 }
 
@@ -108,7 +112,7 @@ impl Gateway<'_> {
 
         match arrival {
             Arrival::First(age, result) => {
-                let response = self.execute_call(call, now - age).await;
+                let response = self.execute_call(call, now - age, now).await;
                 result.get_or_init(|| response).clone()
             }
             Arrival::Repeated(result) => result.get().cloned().unwrap_or(CallResponse::Running),
@@ -116,7 +120,13 @@ impl Gateway<'_> {
         }
     }
 
-    async fn execute_call(&self, call: &Call, sent_at: Instant) -> CallResponse {
+    /// The call was sent between `sent_at` and `arrived_at`.
+    async fn execute_call(
+        &self,
+        call: &Call,
+        sent_at: Instant,
+        arrived_at: Instant,
+    ) -> CallResponse {
         let Some(agent) = self.view.agent() else {
             return CallResponse::Failed(InvalidCommand::NoSuchDevice.into());
         };
@@ -139,9 +149,13 @@ impl Gateway<'_> {
             return CallResponse::Failed(Failure::TokenEnded);
         }
 
-        let Some(given_at) = sent_at.checked_sub(call.age) else { return CallResponse::Overtaken };
+        let given_at = sent_at.checked_sub(call.ticket_age.unwrap_or(call.age));
+        let Some((given_at, received_at)) = given_at.zip(arrived_at.checked_sub(call.age)) else {
+            return CallResponse::Overtaken;
+        };
+        let has_ticket = call.ticket_age.is_some();
         let expires_at = Instant::now() + time_left();
-        let times = CommandTimes { given_at, has_ticket: call.has_ticket, expires_at };
+        let times = CommandTimes { given_at, has_ticket, received_at, expires_at };
         let sender = CommandSender { name: call.client.clone(), is_local: false };
         agent.execute(call.device.clone(), command, sender, times).await.into()
     }

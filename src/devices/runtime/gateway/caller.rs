@@ -29,7 +29,6 @@ impl Gateway<'_> {
         registry: &DeviceRegistry,
         request: &CommandRequest,
         command: StoredCommand,
-        started: Instant,
     ) -> Option<CommandResult> {
         let device = &request.device;
         let member = self.member_of(registry, &device.board)?;
@@ -59,8 +58,8 @@ impl Gateway<'_> {
             device: device.name.clone(),
             command: command.to_string(),
             client: request.sender.name.clone(),
-            age: issued_at.unwrap_or(started).elapsed(),
-            has_ticket: issued_at.is_some(),
+            age: request.received_at.elapsed(),
+            ticket_age: issued_at.map(|at| at.elapsed()),
             time_left: expires_at.saturating_duration_since(Instant::now()),
             follows,
         };

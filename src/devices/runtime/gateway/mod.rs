@@ -21,7 +21,7 @@ mod stored;
 mod ticket;
 mod withdraw;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_io::Timer;
 use solder_base::signal::within;
@@ -94,7 +94,6 @@ impl Gateway<'_> {
         request: &CommandRequest,
         command: StoredCommand,
     ) -> CommandResult {
-        let started = Instant::now();
         let registry = self.read_current(&request.device).await?;
         let device = &request.device;
         let is_offline = admission::is_offline(&registry, device);
@@ -104,9 +103,7 @@ impl Gateway<'_> {
 
         admission::check(&registry, request, self.is_member(&device.board))?;
         match self.check_no_alarm() {
-            Ok(()) if is_offline => {
-                return Err(OfflineError::NotSent { board: device.board.clone() }.into());
-            }
+            Ok(()) if is_offline => return Err(not_sent(&registry, device).into()),
             // Other boards might never learn that the output is on.
             Err(alarm) if admission::safe_action(&registry, device, request.command).is_none() => {
                 return Err(alarm.into());
@@ -115,7 +112,7 @@ impl Gateway<'_> {
             Ok(()) | Err(_) => {}
         }
 
-        match self.call(&registry, request, command, started).await {
+        match self.call(&registry, request, command).await {
             Some(Err(CommandError::Offline(_))) if request.if_offline == IfOffline::Wait => {
                 self.queue(&registry, request, command, request.ticket).await
             }
@@ -210,7 +207,7 @@ impl Gateway<'_> {
         self.check_no_alarm()?;
         admission::check(registry, request, self.is_member(&device.board))?;
         if request.if_offline == IfOffline::Fail && admission::is_offline(registry, device) {
-            return Err(OfflineError::NotSent { board: device.board.clone() }.into());
+            return Err(not_sent(registry, device).into());
         }
 
         // The write checks the ticket too, but a write that fails still costs a WAL block.
@@ -234,6 +231,14 @@ impl Gateway<'_> {
     }
 }
 
+/// A user whose "off" has failed must know that an earlier "on" is still going to run.
+fn not_sent(registry: &DeviceRegistry, device: &DeviceName) -> OfflineError {
+    match registry.waiting_command(device) {
+        Some(_) => OfflineError::EarlierCommandWaits { device: device.clone() },
+        None => OfflineError::NotSent { board: device.board.clone() },
+    }
+}
+
 /// Executes one step of a command for a device of this board.
 async fn execute_here(
     agent: &AgentHandle,
@@ -242,8 +247,9 @@ async fn execute_here(
 ) -> CommandResult {
     let issued_at = request.ticket.and_then(|ticket| ticket.issued_at);
     let times = CommandTimes {
-        given_at: issued_at.unwrap_or_else(Instant::now),
+        given_at: issued_at.unwrap_or(request.received_at),
         has_ticket: issued_at.is_some(),
+        received_at: request.received_at,
         expires_at: request.expires_at(),
     };
     agent.execute(request.device.name.clone(), command, request.sender.clone(), times).await

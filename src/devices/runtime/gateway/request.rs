@@ -30,6 +30,8 @@ pub struct CommandRequest {
     pub if_offline: IfOffline,
     /// The earliest time at which the client may have given the command.
     pub given_at: Instant,
+    /// When the command has reached this machine.
+    pub received_at: Instant,
     /// The client has given up, so the command counts as expired.
     pub is_abandoned: bool,
     pub ticket: Option<Ticket>,
@@ -47,10 +49,17 @@ impl CommandRequest {
             sender,
             if_offline: IfOffline::Fail,
             given_at: Instant::now(),
+            received_at: Instant::now(),
             is_abandoned: false,
             ticket: None,
             is_replaced: Rc::default(),
         }
+    }
+
+    /// Dates back a command that has waited in its socket.
+    pub fn after_waiting(self, waited: Duration) -> CommandRequest {
+        let received_at = self.received_at - waited;
+        CommandRequest { given_at: received_at, received_at, ..self }
     }
 
     pub(crate) fn expires_at(&self) -> Instant {

@@ -3,8 +3,8 @@
 //! A command can be delayed anywhere: in the network, in a proxy, or in a frozen board. No timeout
 //! rules that out. So a client first asks for a *ticket*, which names the present moment, and sends
 //! its command with it. The device's board compares that moment with the device's last command, and
-//! may reject the command as *overtaken*. A client that still waits then starts again. Any command
-//! that a client gives after giving up comes after the ticket.
+//! may reject the command as *overtaken*. If the commands have merely overlapped, the client starts
+//! again. Any command that a client gives after giving up comes after the ticket.
 //!
 //! ```text
 //!   REVISION.MEMBER.TIME        1207.9f3c51a07e22d4b8.4611686104827511360
@@ -14,13 +14,14 @@
 //! receive the ticket, and asks that member for its clock. The revision is for a command that goes
 //! through the keys. Its write requires that `set` and `saved` have not changed since.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use solder_base::types::{Compare, CompareResult, CompareValue, KeyRange, NodeId, Revision};
 use solder_device_logic::call::ClockTime;
 use solder_device_logic::{DeviceName, KeyPart};
 
 use super::Gateway;
+use crate::AgentHandle;
 
 /// A moment at which a client still wanted to give its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,12 +44,17 @@ impl Ticket {
 }
 
 impl Gateway<'_> {
-    /// Returns the text of a new ticket. The board stores nothing.
-    pub fn issue_ticket(&self) -> String {
+    /// Returns the text of a new ticket, for a request that has `waited` in its socket. The board
+    /// stores nothing.
+    pub fn issue_ticket(&self, waited: Duration) -> String {
+        // A ticket from before the start would be void.
+        let uptime = self.view.agent().map_or(self.view.0.calls.uptime(), AgentHandle::age);
+        let age = if waited < uptime { waited } else { Duration::ZERO };
+
         let Revision(revision) = self.cluster().revision();
         let NodeId(member) = self.cluster().id();
         let ClockTime(time) = self.view.0.calls.clock().now();
-        format!("{revision}.{member:x}.{time}")
+        format!("{revision}.{member:x}.{}", time - age.as_micros() as u64)
     }
 
     /// Returns a ticket for a command that was given in this process, at this time.

@@ -1,5 +1,7 @@
 //! Routes pigpio calls to the board whose GPIO lines a listener serves.
 
+use std::time::{Duration, Instant};
+
 use std::future::pending;
 use std::rc::Rc;
 
@@ -7,7 +9,7 @@ use smol::channel::Receiver;
 
 use super::notifier::CHANGES_MAX;
 use super::remote::RemoteBoard;
-use crate::{AgentHandle, LevelMask, PinCall, PinError};
+use crate::{AgentHandle, LevelMask, PinCall, PinError, Rejection};
 
 /// The lines that one pigpio listener serves.
 pub enum PinBackend {
@@ -21,7 +23,27 @@ impl PinBackend {
     pub(super) async fn call(&self, call: PinCall) -> Result<u32, PinError> {
         match self {
             PinBackend::Local(handle) => handle.pin_call(call).await,
-            PinBackend::Remote(board) => board.call(call).await,
+            PinBackend::Remote(board) => board.call(call, Duration::ZERO).await,
+        }
+    }
+
+    /// Executes a call that switches a line on, unless the line has had a later command while the
+    /// call has `waited` for this server.
+    pub(super) async fn call_delayed(
+        &self,
+        line: u32,
+        call: PinCall,
+        waited: Duration,
+    ) -> Result<u32, PinError> {
+        match self {
+            PinBackend::Local(handle) => {
+                if handle.is_line_overtaken(line, Instant::now() - waited).await {
+                    log::warn!("a pigpio command for GPIO{line} failed: {}", Rejection::Overtaken);
+                    return Err(PinError::NotPermitted);
+                }
+                handle.pin_call(call).await
+            }
+            PinBackend::Remote(board) => board.call(call, waited).await,
         }
     }
 

@@ -117,12 +117,12 @@ impl RemoteBoard {
     }
 
     /// Executes a call. Calls that only change something return 0.
-    pub(super) async fn call(&self, call: PinCall) -> Result<u32, PinError> {
+    pub(super) async fn call(&self, call: PinCall, waited: Duration) -> Result<u32, PinError> {
         match call {
             PinCall::LevelMask => Ok(self.read_all().await),
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::Read(line) => self.read(line).await,
-            PinCall::Write(line, level) => self.write(line, level).await,
+            PinCall::Write(line, level) => self.write(line, level, waited).await,
             PinCall::MakeInput(line) => self.make_input(line).await,
             PinCall::MakeOutput(line) => self.make_output(line).await,
             PinCall::Pull(line, bias) => self.set_pull(line, bias).await,
@@ -133,7 +133,7 @@ impl RemoteBoard {
             },
             // The keys of a device do not describe its pulses, so only 0 % and 100 % are supported.
             PinCall::SetDutyCycle(line, level) if level == Level::OFF || level == Level::ON => {
-                self.write(line, level).await
+                self.write(line, level, waited).await
             }
             PinCall::SetDutyCycle(..) | PinCall::SetServo(..) | PinCall::SetFrequency(..) => {
                 Err(PinError::NotPermitted)
@@ -180,7 +180,7 @@ impl RemoteBoard {
         levels
     }
 
-    async fn write(&self, line: u32, level: Level) -> Result<u32, PinError> {
+    async fn write(&self, line: u32, level: Level, waited: Duration) -> Result<u32, PinError> {
         self.pending_inputs.borrow_mut().remove(&line);
 
         let name = match self.look_up(line).await? {
@@ -188,7 +188,7 @@ impl RemoteBoard {
             LineUse::Unclaimed(listed) => listed.name,
         };
         let request = self.request(&name, Command::Action(Action::Level(level)));
-        self.execute(&request).await.map_err(|_| PinError::NotPermitted)?;
+        self.execute(&request.after_waiting(waited)).await.map_err(|_| PinError::NotPermitted)?;
         Ok(0)
     }
 

@@ -16,6 +16,7 @@ use futures_lite::future::{or, pending, yield_now};
 use futures_lite::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use rustix::net::sockopt;
 use smol::channel::Receiver;
+use solder_base::system::receive_delay;
 use solder_device_logic::Level;
 
 use super::notifier::{CLIENT_SETTLE_TIME, Notifier};
@@ -77,6 +78,8 @@ struct Session {
     /// The result of the client's last `ReadBank1`. A new handle gets an immediate report if the
     /// levels have changed since.
     levels: Option<LevelMask>,
+    /// How long the current request has waited for this server.
+    waited: Duration,
 }
 
 enum SessionEvent {
@@ -126,16 +129,18 @@ impl PigpioServer {
 
     pub(super) async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
         configure_socket(&stream)?;
-        self.serve_stream(stream).await
+        self.serve_stream(&stream, || receive_delay(&stream).waited).await
     }
 
-    /// Serves a connection until it ends, and then closes its notification handles.
+    /// Serves a connection until it ends, and then closes its notification handles. `waited` returns
+    /// how long the last request has waited for this server.
     pub async fn serve_stream(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
+        waited: impl Fn() -> Duration,
     ) -> io::Result<()> {
         let mut session = Session::default();
-        let result = self.serve_requests(stream, &mut session).await;
+        let result = self.serve_requests(stream, waited, &mut session).await;
 
         for handle in session.handles {
             self.notifier.close(handle);
@@ -146,6 +151,7 @@ impl PigpioServer {
     async fn serve_requests(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        waited: impl Fn() -> Duration,
         session: &mut Session,
     ) -> io::Result<()> {
         let mut head = [0; REQUEST_BYTES];
@@ -169,6 +175,7 @@ impl PigpioServer {
             };
             let mut extension = vec![0; request.extension_bytes as usize];
             stream.read_exact(&mut extension).await?;
+            session.waited = waited();
 
             let result = self.execute_and_report(&request, &extension, session).await;
             stream.write_all(&request.response(result)).await?;
@@ -347,12 +354,7 @@ impl PigpioServer {
     }
 
     async fn call_pin(&self, call: PinCall) -> CommandResult {
-        match self.pins.call(call).await {
-            Ok(value) => Ok(value as i32),
-            Err(PinError::NoSuchLine) => Err(errors::BAD_GPIO),
-            Err(PinError::NotPermitted) => Err(errors::NOT_PERMITTED),
-            Err(PinError::NoPulses) => Err(errors::NOT_PWM_GPIO),
-        }
+        to_command_result(self.pins.call(call).await)
     }
 
     async fn write(&self, line: u32, level: Level, session: &mut Session) -> CommandResult {
@@ -376,6 +378,9 @@ impl PigpioServer {
             return self.call_pin(PinCall::MakeOutput(line)).await;
         }
 
+        if is_on && !session.waited.is_zero() {
+            return to_command_result(self.pins.call_delayed(line, call, session.waited).await);
+        }
         self.call_pin(call).await
     }
 
@@ -471,6 +476,15 @@ fn configure_socket(stream: &Async<TcpStream>) -> io::Result<()> {
     // Probes are not sent while notifications are unacknowledged.
     sockopt::set_tcp_user_timeout(stream, UNACKNOWLEDGED_TIMEOUT_MS)?;
     Ok(())
+}
+
+fn to_command_result(result: Result<u32, PinError>) -> CommandResult {
+    match result {
+        Ok(value) => Ok(value as i32),
+        Err(PinError::NoSuchLine) => Err(errors::BAD_GPIO),
+        Err(PinError::NotPermitted) => Err(errors::NOT_PERMITTED),
+        Err(PinError::NoPulses) => Err(errors::NOT_PWM_GPIO),
+    }
 }
 
 /// Returns the result of a command that names a notification handle.

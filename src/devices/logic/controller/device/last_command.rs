@@ -1,7 +1,8 @@
 //! Keeps a delayed command from undoing a later one.
 //!
-//! A device records when its last command has started, whatever the source: a client of any board,
-//! the key `set`, a button or pigpio. A command that was given before that time is *overtaken*.
+//! A device records the time of its last command, whatever the source: a client of any board, the
+//! key `set`, a button or pigpio. A command that was given before that time is *overtaken*. So is a
+//! command that would switch an output on after a later command for its interlock.
 //! Rules, timers and limits are not commands.
 //!
 //! | A command | Is dropped as overtaken |
@@ -11,6 +12,9 @@
 //!
 //! A client without a ticket may not send its command again. So commands that merely overlap all
 //! run, in the order of their arrival.
+//!
+//! A client's command is dated at its receipt by the client's board, and not at its start. Otherwise
+//! the first of two delayed commands to arrive would overtake the other, even if it was older.
 
 use std::time::Duration;
 
@@ -28,15 +32,27 @@ pub enum Given {
     WithoutTicket { age: Duration },
 }
 
+/// The time of a device's last command.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LastCommand {
+    at: Option<Duration>,
+    /// The time without the command that has started last.
+    before: Option<Duration>,
+}
+
 impl Device {
     pub(crate) fn record_command(&mut self, now: Duration) {
-        self.commanded_at = Some(now);
+        self.last_command = LastCommand { at: Some(now), before: self.last_command.at };
         self.mailbox.overtake_claim();
     }
 
-    /// Tells whether a command has started at this time or later.
+    pub(crate) fn backdate_last_command(&mut self, received_at: Duration) {
+        self.last_command.at = self.last_command.before.max(Some(received_at));
+    }
+
+    /// Tells whether the device has had a command at this time or later.
     pub(crate) fn has_command_since(&self, time: Duration) -> bool {
-        self.commanded_at >= Some(time)
+        self.last_command.at >= Some(time)
     }
 
     /// Tells whether a command without a ticket is both delayed and overtaken.

@@ -35,6 +35,7 @@ use self::counter::Counter;
 pub use self::counter::CounterSpec;
 use self::input::InputState;
 pub use self::last_command::Given;
+use self::last_command::LastCommand;
 use self::mailbox::Mailbox;
 pub(super) use self::mailbox::{Claimed, PendingClaim};
 pub use self::number::NumberSpec;
@@ -75,8 +76,7 @@ pub(crate) struct Device {
     counter: Option<Counter>,
     number: Option<NumberState>,
     topic: Option<TopicState>,
-    /// When the last command has started. See `last_command`.
-    commanded_at: Option<Duration>,
+    last_command: LastCommand,
     mailbox: Mailbox,
     outbox: Outbox,
     /// What must survive a restart.
@@ -106,7 +106,7 @@ impl Device {
             sensor: None,
             counter: None,
             number: None,
-            commanded_at: None,
+            last_command: LastCommand::default(),
             mailbox: Mailbox::default(),
             outbox: Outbox::new(now),
             saved: SavedState::default(),
@@ -155,7 +155,7 @@ impl Device {
     /// Inherits the command state of the device that this one replaces, after a free line has
     /// changed its direction or a reload has redefined the device.
     pub(crate) fn inherit(&mut self, previous: Device) {
-        self.commanded_at = previous.commanded_at;
+        self.last_command = previous.last_command;
         self.mailbox.inherit(previous.mailbox);
         self.input.start_series_after(previous.input.late_reports());
         self.saved.version = previous.saved.version;

@@ -36,7 +36,8 @@ impl World {
             let age = world.read_clock(board_id).age_of(ticket);
             if board_id == world.commands[id].output_board {
                 let uptime = world.uptime(board_id);
-                return world.start_if_in_order(id, Given::Ticket(age.map(|age| uptime - age)));
+                let given = Given::Ticket(age.map(|age| uptime - age));
+                return world.start_if_in_order(id, given, uptime);
             }
             match age {
                 Some(age) => world.send_call(id, Some(age)),
@@ -51,7 +52,8 @@ impl World {
             return self.finish_command(id, Outcome::Failed(failure("no quorum")));
         }
 
-        let given_at = self.now - ticket_age.unwrap_or_default();
+        let received_at = self.now;
+        self.commands[id].received_at = Some(received_at);
         let follows = self.revision_to_follow(id);
         let gives_up_at = self.now + CallTimeouts::default().claim;
         self.schedule_unless_process_exits(client_board, gives_up_at - self.now, move |world| {
@@ -69,8 +71,8 @@ impl World {
                 device: command.output.to_owned(),
                 command: command.action.to_string(),
                 client: "a client".to_owned(),
-                age: world.now - given_at,
-                has_ticket: ticket_age.is_some(),
+                age: world.now - received_at,
+                ticket_age: ticket_age.map(|age| age + (world.now - received_at)),
                 time_left: gives_up_at.saturating_sub(world.now),
                 follows,
             };
@@ -115,7 +117,8 @@ impl World {
         match self.process_mut(board_id).calls.receive(clock, call.id) {
             Arrival::First(age, result) => {
                 self.commands[id].call_result = Some(result);
-                self.start_when_caught_up(id, call, self.uptime(board_id) - age);
+                let uptime = self.uptime(board_id);
+                self.start_when_caught_up(id, call, uptime - age, uptime);
                 None
             }
             Arrival::Repeated(result) => {
@@ -126,8 +129,14 @@ impl World {
         }
     }
 
-    /// `sent_at` is an uptime of the output's board.
-    fn start_when_caught_up(&mut self, id: CommandId, call: Call, sent_at: Duration) {
+    /// The times are uptimes of the output's board.
+    fn start_when_caught_up(
+        &mut self,
+        id: CommandId,
+        call: Call,
+        sent_at: Duration,
+        arrived_at: Duration,
+    ) {
         let board_id = self.commands[id].output_board;
         if self.uptime(board_id) >= sent_at + call.time_left {
             self.record_coverage("expired calls");
@@ -141,7 +150,7 @@ impl World {
         });
         if !has_caught_up {
             return self.schedule_unless_process_exits(board_id, millis(50), move |world| {
-                world.start_when_caught_up(id, call, sent_at);
+                world.start_when_caught_up(id, call, sent_at, arrived_at);
             });
         }
 
@@ -149,22 +158,25 @@ impl World {
             let details = format!("command {id} starts after its client has its outcome");
             self.report_violation(Invariant::CommandsKeepOrder, details);
         }
-        let given = if call.has_ticket {
-            Given::Ticket(sent_at.checked_sub(call.age))
-        } else {
-            Given::WithoutTicket { age: self.uptime(board_id) - sent_at + call.age }
+        let given = match call.ticket_age {
+            Some(age) => Given::Ticket(sent_at.checked_sub(age)),
+            None => Given::WithoutTicket { age: self.uptime(board_id) - sent_at + call.age },
         };
-        self.start_if_in_order(id, given);
+        self.start_if_in_order(id, given, arrived_at.saturating_sub(call.age));
     }
 
-    fn start_if_in_order(&mut self, id: CommandId, given: Given) {
+    fn start_if_in_order(&mut self, id: CommandId, given: Given, received_at: Duration) {
         let Command { output_board, output, action, .. } = self.commands[id];
         let uptime = self.uptime(output_board);
         if self.controller(output_board).is_overtaken(uptime, output, Some(action), given) {
             self.record_coverage("overtaken commands");
             return self.respond(id, Outcome::Late);
         }
+
         self.send_local_command(id);
+        if self.commands[id].started_at.is_some() {
+            self.controller(output_board).backdate_command(output, received_at);
+        }
     }
 
     /// Returns the controller's outcome to the client, which may be on another board.

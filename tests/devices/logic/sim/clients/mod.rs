@@ -56,6 +56,8 @@ pub(crate) struct Command {
     pub(crate) sent_at: Duration,
     /// When a raw put was committed.
     pub(crate) stored_at: Option<Duration>,
+    /// When the client's board received a call, or a command with a ticket.
+    pub(crate) received_at: Option<Duration>,
     /// When the controller accepted a local command or a call.
     pub(crate) started_at: Option<Duration>,
     /// `None` while the client waits, and for a raw put.
@@ -130,6 +132,7 @@ impl World {
             delivery,
             sent_at: self.now,
             stored_at: None,
+            received_at: None,
             started_at: None,
             outcome: None,
             finished_at: None,
