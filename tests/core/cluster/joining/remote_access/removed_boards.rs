@@ -100,7 +100,9 @@ fn removing_a_stolen_voter_replaces_the_https_ca() {
         });
     }
 
-    // The old login still works, because it has pinned the boards' own keys.
+    // The old login still works, because it has pinned the boards' own keys. It also knows the
+    // removed board, whose exit would cut a request short.
+    lan.server_mut(2).wait_for_exit();
     lan.cli(LAPTOP).ok("put a 1");
 
     let new_url = lan.cli(1).ok("access new phone");
