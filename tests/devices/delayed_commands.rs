@@ -28,7 +28,7 @@ down = { line = 'GPIO23', direction = 'output', interlock = 'blind' }
 const DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// The time between two commands that must not count as simultaneous.
-const GAP: Duration = Duration::from_millis(1500);
+const GAP: Duration = Duration::from_secs(2);
 
 /// Starts three boards, of which `m0` has the devices and leads.
 fn start_cluster() -> Cluster {
@@ -192,6 +192,22 @@ fn waiting_clients_of_a_frozen_board_do_not_undo_a_later_command() {
     });
 
     assert_ne!(http.receive().status, 200);
+    assert_eq!(state(&cluster, "lamp"), "off");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_that_leaves_a_frozen_board_does_not_undo_a_later_command() {
+    let cluster = start_cluster();
+    let lamp = connect(&cluster, 1).device("m0/lamp");
+    let mut on = Box::pin(lamp.on());
+
+    // The request for a ticket is on its way when the later command is given.
+    cluster.pause(1);
+    assert!(block_on(within(Duration::from_millis(200), &mut on)).is_none());
+    cluster.cli(0).ok("gpio set m0/lamp off");
+
+    assert!(block_on(on).is_err());
     assert_eq!(state(&cluster, "lamp"), "off");
 }
 

@@ -21,7 +21,7 @@ pub use self::conditions::FIXES;
 // The public API is built on these.
 pub use crate::client::{
     cursor::{RangeCursor, is_retryable},
-    devices::TICKET_HEADER,
+    devices::{TICKET_HEADER, WAITED_HEADER},
     error_kind::ErrorKind,
     failover::{reason, within},
     fault::{ErrorClass, Fault},

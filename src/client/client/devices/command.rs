@@ -27,6 +27,9 @@ use crate::client::{Client, ClientError, Endpoint, Error, ErrorClass, Fault};
 /// The header in which a command carries its ticket.
 pub const TICKET_HEADER: &str = "Solder-Ticket";
 
+/// The header with the milliseconds for which a client has already waited for a ticket.
+pub const WAITED_HEADER: &str = "Solder-Waited";
+
 /// The longest wait while both boards respond. A device can be a slow external program.
 const EXECUTION_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -73,7 +76,13 @@ impl Device {
         loop {
             let attempt_started = Instant::now();
             let needs_ticket = command.is_some() && !(is_off && overtaken_count >= OFF_TICKETS_MAX);
-            let ticket = if needs_ticket { self.ticket().await? } else { None };
+            let mut ticket = if needs_ticket { self.ticket(Duration::ZERO).await? } else { None };
+
+            // The delay may have been at another board, or before a TLS handshake. The ticket's
+            // issuer then does not know of it.
+            if ticket.is_some() && !is_off && attempt_started.elapsed() > ATTEMPT_MAX {
+                ticket = self.ticket(attempt_started.elapsed()).await?;
+            }
             let endpoint = self.client.current_endpoint();
 
             let sending = self.send_once(method, &path, ticket, extra_time);
@@ -102,12 +111,19 @@ impl Device {
         }
     }
 
-    /// Returns `None` if the request is rejected. The board will then also reject the command.
-    async fn ticket(&self) -> Result<Option<String>, Fault> {
+    /// Gets a ticket for a command that has `waited` so far. Returns `None` if the request is
+    /// rejected. The board will then also reject the command.
+    async fn ticket(&self, waited: Duration) -> Result<Option<String>, Fault> {
         let timeout = self.client.options().command_timeout;
         let path = "/devices?ticket";
+        let waited_ms = waited.as_millis().to_string();
+        let headers = [(WAITED_HEADER, waited_ms.as_str())];
 
-        match self.client.fetch_text("POST", path, &[], timeout, RetryPolicy::IfTransient).await {
+        match self
+            .client
+            .fetch_text("POST", path, &headers, timeout, RetryPolicy::IfTransient)
+            .await
+        {
             Ok(body) => Ok(serde_json::from_str(&body).ok().map(|it: TicketResponse| it.ticket)),
             Err(fault) => match fault.class {
                 ErrorClass::Rejected => Ok(None),

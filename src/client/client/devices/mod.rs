@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use solder_client_base::input::{self, percent_encode};
 
-pub use self::command::TICKET_HEADER;
 use self::command::command_error;
+pub use self::command::{TICKET_HEADER, WAITED_HEADER};
 pub use self::follow::{DeviceEvent, DeviceEvents};
 use self::state::ListedState;
 pub use self::state::{DeviceHealth, DeviceKind, DeviceState, DeviceValue};

@@ -19,6 +19,8 @@
 //!
 //! Clients that cannot send a body can use `?command=on` instead.
 
+use std::time::Duration;
+
 use serde_json::json;
 use solder_api::codec::query::{self, Query};
 use solder_api::codec::send_error;
@@ -27,7 +29,7 @@ use solder_api::lists::{List, ListKind};
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
-use solder_client::internal::TICKET_HEADER;
+use solder_client::internal::{TICKET_HEADER, WAITED_HEADER};
 use solder_device_logic::Overview;
 use solder_device_runtime::{
     Command, IfOffline, ReplyState, Ticket, parse_device_name, sensor_names,
@@ -250,7 +252,15 @@ async fn issue_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
 pub async fn send_ticket(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     // A ticket has the store's revision, so it is only for clients that may see a device.
     ReadScope::for_caller(api, caller).await?;
-    let ticket = view(api)?.gateway().issue_ticket(exchange.waited());
+
+    let waited_ms = match exchange.header(WAITED_HEADER).map(String::from_utf8_lossy) {
+        Some(text) => text.parse::<u32>().map_err(|_| {
+            bad_request(format!("{WAITED_HEADER} must be a whole number of milliseconds"))
+        })?,
+        None => 0,
+    };
+    let waited = exchange.waited() + Duration::from_millis(waited_ms.into());
+    let ticket = view(api)?.gateway().issue_ticket(waited);
     send_json(exchange, json!({ "ticket": ticket })).await
 }
 

@@ -44,8 +44,8 @@ impl Ticket {
 }
 
 impl Gateway<'_> {
-    /// Returns the text of a new ticket, for a request that has `waited` in its socket. The board
-    /// stores nothing.
+    /// Returns the text of a new ticket, for a command that has already `waited`. The board stores
+    /// nothing.
     pub fn issue_ticket(&self, waited: Duration) -> String {
         // A ticket from before the start would be void.
         let uptime = self.view.agent().map_or(self.view.0.calls.uptime(), AgentHandle::age);
