@@ -1,6 +1,7 @@
 //! The server-sent event stream of one open web UI: the current state, and then every change.
 //!
-//! - `hello`, `{"board":"kitchen","token":"9f86.."}`: always the first event.
+//! - `hello`, `{"board":"kitchen","token":"9f86.."}`: always the first event. It is repeated if the
+//!   client's permissions change. See `hello.rs`.
 //! - `boards`, `{"cluster":{..},"ids":["8e9e..",..],"changed":[{"id":"8e9e..",..}],"status":{..}}`:
 //!   the IDs of all boards, the status of those that have changed, and the cluster's summary.
 //! - `devices` and `services`, `{"all":true,"items":[..]}`: the whole list, or only changes if
@@ -12,6 +13,7 @@
 //! - `denied`, `{"show":"devices","why":".."}`: the client may not read this part, or reading
 //!   failed.
 //! - `keys`, `{}`: a key under the prefix has changed, so the web UI reloads the keys.
+//! - `tokens`, `{}`: the access tokens may have changed. Only clients that manage them get this.
 //! - `trouble`, `{"why":".."}`: the error that ends the stream.
 //! - `alive`, `{}`: a keep-alive while nothing else happens.
 //!
@@ -21,17 +23,15 @@
 //! other clients write.
 //!
 //! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix
-//! that the key browser displays, in hexadecimal. `hello` carries the CSRF token, the client's
-//! limits, and the parts of the web UI that it may use (`allowed`).
+//! that the key browser displays, in hexadecimal.
 
-use std::future;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use std::{future, mem};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
 use serde_json::{Value, json};
-use solder_api::auth::Principal;
 use solder_api::calls::next_message;
 use solder_api::codec::UNBUFFERED;
 use solder_api::codec::text::json_text;
@@ -39,7 +39,7 @@ use solder_api::lists::{List, ListKind, SharedList};
 use solder_api::overview::{boards, stored};
 use solder_api::status::TaskFailure;
 use solder_base::signal::{Job, finished, returning};
-use solder_base::types::{Bytes, Error, KeyRange, Revision, hex};
+use solder_base::types::{Bytes, Error, KeyRange, Revision};
 use solder_client::rpc::Condition;
 use solder_engine::WatchMessage;
 use solder_event_loop::WatchStream;
@@ -53,18 +53,19 @@ use solder_services::api::status::down_singletons;
 use super::board_feed::{BoardFeed, Outages};
 #[cfg(feature = "gpio")]
 use super::devices::DeviceFeed;
+use super::hello::Hello;
 use super::service_feed::ServiceFeed;
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
-    Need, Needs, ResponseHead, WebUiApi, bad_request, decode_hex_key, login, query, status,
+    Need, ResponseHead, bad_request, decode_hex_key, login, query, status,
 };
 
 /// How often the status of the boards is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The keep-alive interval. After three intervals without an event, the web UI shows that it is
-/// disconnected.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The keep-alive interval. After three intervals without an event, the web UI marks its data as
+/// outdated.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// Changes that follow each other within this time are sent together.
 #[cfg(feature = "gpio")]
@@ -121,6 +122,10 @@ struct EventStream<'a, 'x> {
     exchange: &'a mut Exchange<'x>,
     stream: WatchStream,
     backpressure: Backpressure,
+    /// The last `hello` that was sent.
+    hello: Option<Hello>,
+    /// The number of changes to users and tokens that `hello` accounts for.
+    access_changes: u64,
     key_watch: Option<KeyWatch>,
     #[cfg(feature = "gpio")]
     devices: DeviceFeed,
@@ -211,6 +216,8 @@ impl<'a, 'x> EventStream<'a, 'x> {
             backpressure: exchange.backpressure(),
             exchange,
             stream: api.member.watch_stream(),
+            hello: None,
+            access_changes: api.member.auth().change_count(),
             key_watch: None,
             #[cfg(feature = "gpio")]
             devices: DeviceFeed::default(),
@@ -254,6 +261,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
             if self.boards.is_some() && Instant::now() >= self.refresh_at {
                 self.refresh_boards().await?;
             }
+            self.refresh_access().await?;
 
             match self.next_wakeup().await {
                 UiWakeup::Disconnected => return Ok(()),
@@ -330,38 +338,28 @@ impl EventStream<'_, '_> {
         Ok(self.exchange.chunk(encode_event(name, json).as_bytes()).await?)
     }
 
+    /// Sends `hello`, unless the client already has the same.
     async fn send_hello(&mut self) -> HandlerResult {
-        let caller = self.caller;
-        let limits = match &caller.principal {
-            Principal::Board | Principal::Trusted | Principal::Unauthenticated(_) => json!({}),
-            Principal::User(user) => json!({ "access": user.login.user }),
-            Principal::AccessToken(grant) => json!({
-                "access": grant.credential.token_name(),
-                "readOnly": grant.rights.is_read_only(),
-                "prefix": String::from_utf8_lossy(&grant.rights.encode_prefix()),
-                "writable": Vec::from_iter(grant.rights.write_prefixes().iter().map(hex)),
-            }),
-        };
+        let hello = Hello::new(self.api, self.caller).await;
+        if self.hello.as_ref() != Some(&hello) {
+            self.send_text("hello", &json_text(&hello)).await?;
+            self.hello = Some(hello);
+        }
+        Ok(())
+    }
 
-        // The web UI hides what the client may not use.
-        let api = self.api;
-        let may_list =
-            async |prefix: &str| api.readable_under(caller, prefix.as_bytes()).await.is_ok();
-        let only_switches =
-            caller.access_token().is_some_and(|grant| grant.rights.prefixes().next().is_none());
-        let allowed = json!({
-            "services": may_list(SERVICES_PREFIX).await,
-            "keys": !only_switches && may_list("").await,
-            "admin": api.authorize(caller, Needs::manage()).await.is_ok(),
-        });
+    /// Announces a change to the users or the tokens.
+    async fn refresh_access(&mut self) -> HandlerResult {
+        let changes = self.api.member.auth().change_count();
+        if mem::replace(&mut self.access_changes, changes) == changes {
+            return Ok(());
+        }
 
-        let hello = json!({
-            "board": self.api.member.name(),
-            "token": self.api.extension::<WebUiApi>().csrf_token,
-            "limits": limits,
-            "allowed": allowed,
-        });
-        self.send("hello", &hello).await
+        self.send_hello().await?;
+        if self.hello.as_ref().is_some_and(Hello::is_admin) {
+            self.send("tokens", &json!({})).await?;
+        }
+        Ok(())
     }
 
     async fn send_denied(&mut self, name: &str, error: &ApiError) -> HandlerResult {

@@ -68,27 +68,34 @@ fn age_s(api: &Api, revision: Revision) -> Option<u64> {
 }
 
 /// Sends a key's newest value and its details, or `isGone` if the key does not exist. `key` is in
-/// hexadecimal, and `text` is the key for display.
+/// hexadecimal, and `text` is the key for display. `historyBefore` is the `before` with which to
+/// request the history.
 pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["key"])?;
     let key = key_param(&query, "key")?;
     api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
 
     store::check_range(&range_request(&key, NEWEST))?;
-    let Some(row) = read_at(api, &key, NEWEST).await? else {
-        let response = json!({ "key": hex(&key), "text": text(&key), "isGone": true });
-        return send_json(exchange, response).await;
+    let mut response = match read_at(api, &key, NEWEST).await? {
+        Some(row) => record_json(api, &row).await,
+        None => json!({ "isGone": true, "historyBefore": api.member.header().revision.next().0 }),
     };
-
-    let mut response = value_json(api, &row.as_record());
     response["key"] = json!(hex(&key));
     response["text"] = json!(text(&key));
-    response["size"] = json!(format_size(row.value.len() as u64, SizeStyle::Plain));
-    response["version"] = json!(row.version);
-    if !row.lease.is_none() {
-        response["lease"] = json!(describe_lease(api, row.lease).await);
-    }
+    response["canWrite"] =
+        json!(api.require(caller, Need::Delete(KeyRange::single(key))).await.is_ok());
     send_json(exchange, response).await
+}
+
+async fn record_json(api: &Api, row: &RevRecord) -> Value {
+    let mut json = value_json(api, &row.as_record());
+    json["size"] = json!(format_size(row.value.len() as u64, SizeStyle::Plain));
+    json["version"] = json!(row.version);
+    json["historyBefore"] = json!(row.rev.main.0);
+    if !row.lease.is_none() {
+        json["lease"] = json!(describe_lease(api, row.lease).await);
+    }
+    json
 }
 
 /// Describes a lease. Only the leader tracks the remaining time, so it is unknown while there is no
@@ -103,7 +110,7 @@ async fn describe_lease(api: &Api, id: LeaseId) -> String {
             format!("{name}: expires in {remaining} unless it is renewed (TTL {granted})")
         }
         Ok(None) => format!("{name}: expired"),
-        Err(error) => format!("{name}: {}", api.explain(error.into()).text()),
+        Err(_) => format!("{name}: its remaining time is unknown"),
     }
 }
 
@@ -224,7 +231,7 @@ async fn write_if_unchanged(
 
     let reason = match shown {
         Revision(0) => "the key already exists. Choose another name, or edit the existing key",
-        _ => "the key was changed by another client. Load the new value and try again",
+        _ => "the key was changed or deleted in the meantime. Check its value, and try again",
     };
     Err(ApiError::new(Code::FailedPrecondition, reason).into())
 }

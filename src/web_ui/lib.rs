@@ -36,6 +36,7 @@ mod devices;
 mod events;
 mod failover;
 mod files;
+mod hello;
 mod key;
 mod login;
 mod qr;
@@ -226,11 +227,13 @@ fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
 }
 
 /// Returns the folder to show for the parameter `below`, and the prefixes in it that the client may
-/// read. If there is only one such prefix, it is shown instead of the requested folder.
+/// read. If there is only one such prefix, its folder is shown instead of the requested folder.
 async fn open_folder(api: &Api, caller: &Caller, query: &Query) -> ApiResult<(Bytes, Vec<Bytes>)> {
     let requested = key_param(query, "below")?;
     let readable = api.readable_under(caller, &requested).await?;
 
-    let folder = if let [only] = &readable[..] { only.clone() } else { requested };
-    Ok((folder, readable))
+    // A prefix can end in the middle of a name, as `app` does for `apple`.
+    let prefix = if let [only] = &readable[..] { only } else { &requested };
+    let folder_len = prefix.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
+    Ok((Bytes::from(&prefix[..folder_len]), readable))
 }

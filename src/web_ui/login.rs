@@ -52,8 +52,7 @@ async fn login_with_password(
 async fn login_with_code(api: &Api, code: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     // A code has the form of a bearer token, `NAME.SECRET`.
     let Some(code) = Credential::from_header(format!("Bearer {code}").as_bytes()) else {
-        let reason = "the login code is invalid. Run `solder access new phone` on a board, then \
-                      scan the QR code or paste the URL";
+        let reason = "the login code is invalid. Scan the QR code again, or paste the whole URL";
         return Err(bad_request(reason).into());
     };
 

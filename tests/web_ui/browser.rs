@@ -1,5 +1,7 @@
 //! A browser tab that a test drives with CSS selectors and JavaScript expressions.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use test_support::{Server, wait};
 
@@ -14,6 +16,16 @@ pub(super) const DESKTOP: u32 = 1280;
 /// The accessibility roles of the elements that a user can operate.
 const CONTROL_ROLES: [&str; 8] =
     ["button", "switch", "link", "textbox", "searchbox", "slider", "dialog", "DisclosureTriangle"];
+
+/// The JavaScript expression for the topmost dialog, which is the only one that a user can reach.
+pub(super) const TOP_DIALOG: &str = "[...document.querySelectorAll('dialog[open]')].at(-1)";
+
+/// A position in the window, in CSS pixels.
+#[derive(Clone, Copy)]
+pub(super) struct Point {
+    pub(super) x: f64,
+    pub(super) y: f64,
+}
 
 /// A key on the keyboard.
 pub(super) struct Key {
@@ -46,6 +58,14 @@ pub(super) fn element(selector: &str) -> String {
 /// Returns the JavaScript expression for an array of all elements that match a CSS selector.
 pub(super) fn elements(selector: &str) -> String {
     format!("[...document.querySelectorAll({selector:?})]")
+}
+
+/// Returns the JavaScript expression for the visible button with this text that a user can reach.
+pub(super) fn button(text: &str) -> String {
+    format!(
+        "[...({TOP_DIALOG} ?? document).querySelectorAll('button')]
+            .find(button => button.offsetWidth && button.innerText.trim() === {text:?})"
+    )
 }
 
 /// A tab in a private window, which shares no cookies, storage or cache with other tests.
@@ -150,12 +170,111 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", json!({"features": [feature]}));
     }
 
-    /// Waits for an element, and clicks it.
+    /// Waits for an enabled element, and clicks it.
     #[track_caller]
     pub(super) fn click(&mut self, selector: &str) {
+        self.click_element(&element(selector));
+    }
+
+    /// Like [`Browser::click`], for the result of [`button`].
+    #[track_caller]
+    pub(super) fn click_button(&mut self, text: &str) {
+        self.click_element(&button(text));
+    }
+
+    #[track_caller]
+    fn click_element(&mut self, target: &str) {
         // `click()` returns nothing, so the comma operator supplies `true`. While the element is
         // missing, the expression throws and is tried again.
-        self.wait_until(&format!("({}.click(), true)", element(selector)));
+        self.wait_until(&format!("!{target}.disabled && ({target}.click(), true)"));
+    }
+
+    /// Waits for the element that a JavaScript expression returns, scrolls to it, and returns its
+    /// center.
+    #[track_caller]
+    pub(super) fn center_of(&mut self, target: &str) -> Point {
+        self.wait_until(&format!("{target}.offsetWidth && !{target}.disabled"));
+        let center = self.eval(&format!(
+            "{{
+                {target}.scrollIntoView({{ block: 'nearest' }});
+                const {{ x, y, width, height }} = {target}.getBoundingClientRect();
+                [x + width / 2, y + height / 2]
+            }}"
+        ));
+        Point { x: center[0].as_f64().unwrap(), y: center[1].as_f64().unwrap() }
+    }
+
+    /// Sends `mousePressed`, `mouseMoved` or `mouseReleased` for the left button.
+    pub(super) fn mouse(&mut self, kind: &str, at: Point) {
+        self.mouse_at_time(kind, at, Value::Null);
+    }
+
+    fn mouse_at_time(&mut self, kind: &str, Point { x, y }: Point, time_s: Value) {
+        let mut event = json!({"type": kind, "x": x, "y": y, "button": "left", "clickCount": 1});
+        if !time_s.is_null() {
+            event["timestamp"] = time_s;
+        }
+        self.call("Input.dispatchMouseEvent", event);
+    }
+
+    /// Clicks with the mouse. Unlike [`Browser::click`], this hits whatever is on top.
+    pub(super) fn tap(&mut self, at: Point) {
+        self.mouse("mousePressed", at);
+        self.mouse("mouseReleased", at);
+    }
+
+    /// Taps twice, and waits for `condition` in between. However long that takes, the taps' time
+    /// stamps are those of a double tap. `second` is an element of the top dialog, which is moved
+    /// below the second tap.
+    #[track_caller]
+    pub(super) fn double_tap(&mut self, first: Point, condition: &str, second: Option<&str>) {
+        let now_s = self.eval("Date.now() / 1000").as_f64().unwrap();
+        self.mouse_at_time("mousePressed", first, json!(now_s));
+        self.mouse_at_time("mouseReleased", first, json!(now_s));
+        self.wait_until(condition);
+
+        if let Some(target) = second {
+            let Point { x, y } = self.center_of(target);
+            let shift = format!("{}px {}px", first.x - x, first.y - y);
+            self.eval(&format!("{TOP_DIALOG}.style.translate = {shift:?}"));
+        }
+        self.mouse_at_time("mousePressed", first, json!(now_s + 0.2));
+        self.mouse_at_time("mouseReleased", first, json!(now_s + 0.2));
+    }
+
+    /// Replaces the text of a field, as typing does.
+    #[track_caller]
+    pub(super) fn type_text(&mut self, selector: &str, text: &str) {
+        let field = element(selector);
+        self.wait_until(&format!("!{field}.readOnly"));
+        self.eval(&format!("{field}.focus(); {field}.select()"));
+        self.call("Input.insertText", json!({"text": text}));
+    }
+
+    /// A headless browser never hides a tab, so this only tells the page that it has.
+    pub(super) fn set_hidden(&mut self, is_hidden: bool) {
+        self.eval(&format!(
+            "Object.defineProperty(document, 'hidden', {{ value: {is_hidden}, configurable: true }});
+            document.dispatchEvent(new Event('visibilitychange'))"
+        ));
+    }
+
+    /// Records the bodies of the page's requests to `path` in `window.sent`. With `holds_first`,
+    /// the first request stays in the network until `window.release()` is called.
+    pub(super) fn intercept(&mut self, path: &str, holds_first: bool) {
+        self.eval(&format!(
+            "{{
+                const send = fetch;
+                const released = new Promise(resolve => window.release = resolve);
+                window.sent = [];
+                window.responseCount = 0;
+                window.fetch = async (url, options) => {{
+                    if (!url.startsWith({path:?})) return send(url, options);
+                    if (sent.push(options.body) === 1 && {holds_first}) await released;
+                    return send(url, options).finally(() => responseCount++);
+                }};
+            }}"
+        ));
     }
 
     #[track_caller]
@@ -184,8 +303,13 @@ impl Browser {
     /// an element does not exist yet.
     #[track_caller]
     pub(super) fn wait_until(&mut self, condition: &str) {
+        self.wait_within(wait::TIMEOUT, condition);
+    }
+
+    #[track_caller]
+    pub(super) fn wait_within(&mut self, timeout: Duration, condition: &str) {
         let script = format!("try {{ Boolean({condition}) }} catch (error) {{ String(error) }}");
-        wait::until_ok(wait::TIMEOUT, || {
+        wait::until_ok(timeout, || {
             let result = self.eval(&script);
             if result == true {
                 return Ok(());

@@ -13,8 +13,11 @@ mod handlers;
 
 // Tests.
 mod boards;
+mod commands;
 mod conditions;
 mod devices;
+mod freshness;
+mod key_list;
 mod keys;
 mod layout;
 mod login;
@@ -25,5 +28,6 @@ mod rule_requests;
 mod service_events;
 mod services;
 mod sessions;
+mod tokens;
 mod user_text;
 mod wake_lock;

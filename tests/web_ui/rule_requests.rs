@@ -3,9 +3,12 @@
 //!
 //! The board `kitchen` has a lamp on GPIO17 and a button on GPIO27.
 
+use std::time::Instant;
+
 use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::http::{Connection, Request, Response, Stream};
+use test_support::wait;
 use test_support::{Server, assert_contains};
 
 use super::client::WebUiClient;
@@ -24,9 +27,10 @@ fn lamp_key(suffix: &str) -> String {
 fn listed_rule(server: &Server, value: &str) -> Value {
     let request = Request::get("/page/events?show=devices");
     let mut stream = Stream::open(Connection::open(server.address()).unwrap(), &request).unwrap();
+    let started = Instant::now();
     loop {
         let line = stream.message().unwrap().unwrap();
-        assert!(!line.starts_with(b"event: alive"), "{value:?} is not listed");
+        assert!(started.elapsed() < wait::TIMEOUT, "{value:?} is not listed");
         let Some(data) = line.strip_prefix(b"data: ") else { continue };
 
         let event: Value = serde_json::from_slice(data).unwrap();

@@ -4,9 +4,12 @@ use std::net::Shutdown;
 use std::time::Duration;
 use std::{fs, thread};
 
+use std::time::Instant;
+
 use serde_json::{Value, json};
 use test_support::Server;
 use test_support::http::{Connection, Request, Stream};
+use test_support::wait;
 
 use super::fixtures::{delete, put};
 
@@ -21,9 +24,10 @@ fn open_events(server: &Server, show: &str, headers: &[(String, String)]) -> Str
 /// Returns the data of the next event with this name.
 fn next_event(events: &mut Stream, name: &str) -> Value {
     let mut next_line = || String::from_utf8(events.message().unwrap().unwrap()).unwrap();
+    let started = Instant::now();
     loop {
         let line = next_line();
-        assert_ne!(line, "event: alive", "no event {name:?} has arrived");
+        assert!(started.elapsed() < wait::TIMEOUT, "no event {name:?} has arrived");
         if line == format!("event: {name}") {
             return serde_json::from_str(&next_line()["data: ".len()..]).unwrap();
         }

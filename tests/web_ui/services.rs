@@ -8,7 +8,7 @@
 use serde_json::json;
 use test_support::{Cluster, Server};
 
-use super::browser::{Browser, TINY_PHONE, elements};
+use super::browser::{Browser, TINY_PHONE, element, elements};
 use super::client::WebUiClient;
 use super::fixtures::{MARKUP, delete, enable_auth, put, send};
 use super::login::{create_token, log_in};
@@ -143,6 +143,21 @@ fn button_drains_and_undrains_one_instance() {
     browser.click(DRAIN_BUTTON);
     browser.wait_for_text("#toast", "solder service undrain --board kitchen");
     browser.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn double_tap_does_not_undo_a_drain() {
+    let mut browser = Browser::start();
+    let server = start_with_two_instances();
+    browser.open(&server, "services");
+    browser.intercept("/page/services/", false);
+
+    let drain = element(DRAIN_BUTTON);
+    let center = browser.center_of(&drain);
+    browser.double_tap(center, &format!("{drain}.innerText === 'Undrain'"), None);
+
+    assert_eq!(browser.eval("sent.length"), 1);
 }
 
 #[test]

@@ -128,7 +128,8 @@ impl CliError {
     /// Converts a failed request for `/page/`, whose rejections are worded for a browser.
     pub fn web_ui_request(error: &ClientError) -> CliError {
         const UNAUTHORIZED: &str = "the access token or password is missing, wrong or no longer \
-            valid\nRun `solder access new NAME` on a board and `solder login` here, or use --user";
+            valid\nUse --user, or get a token from `solder access new` on a board and run `solder \
+            login` here. To renew a token, use the same flags as before";
 
         CliError::request(Status::Error, error, |error| match error.kind() {
             ErrorKind::HttpStatus(401) => UNAUTHORIZED.to_owned(),

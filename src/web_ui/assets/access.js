@@ -1,25 +1,41 @@
 // Administration: inviting boards, managing access tokens, and downloading a backup.
 
-import { bidi, buttonRow, copyBlock, el, elementCache, errorLine, errorText, icon, joinNodes, labelled, mutedLine, nameList, openDialog, prose, setAttr, setContent, showToast, statusLine, submitForm, svgEl, syncChildren, textInput } from "./dom.js";
-import { plural } from "./format.js";
-import { selectInput } from "./forms.js";
+import { openDialog, showToast } from "./dialogs.js";
+import { announce, bidi, buttonRow, copyBlock, el, elementCache, errorLine, errorText, icon, joinNodes, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, statusLine, svgEl, syncChildren, textInput } from "./dom.js";
+import { formatDuration, formatTime } from "./format.js";
+import { actionButton, openForm, selectInput } from "./forms.js";
+import { every, query } from "./queries.js";
+import { scheduleRender } from "./render.js";
 import { apiPost, session } from "./server.js";
 import { acceptsWrites, allBoards, model } from "./state.js";
 
 const DAY_S = 86400;
+const CODE_TTL_MS = 10 * 60000;
 
-export const canAdminister = () => !model.disconnectedAt && !session.limits.readOnly && !session.limits.prefix && session.allowed?.admin !== false;
+/** The board does not announce changes to invitations. */
+const INVITATIONS_POLL_MS = 2000;
+
+export const canAdminister = () => Boolean(session.allowed.admin);
 
 /** Creating an invitation is a write, so it needs a quorum. A demo cluster accepts no new boards. */
 export const canAddBoard = () => canAdminister() && acceptsWrites() && typeof model.cluster.demo !== "string";
 
 export async function openAddBoard() {
   const existing = allBoards().map(({ id }) => id);
-  const body = el("div", { class: "details" }, statusLine("Creating an invitation…"));
-  openDialog("Add a board", "Install Solder on the new board first.", body);
+  const [body, progress] = [el("div", { class: "details" }, statusLine("Creating an invitation…")), el("p", { role: "status" })];
+  let invitationId = null;
+  const render = () => {
+    const joined = allBoards().filter(({ id, name }) => !existing.includes(id) && name).map(({ name }) => name);
+    const invitations = invitationId && query("invitations", every(INVITATIONS_POLL_MS), (signal) => apiPost("v3/cluster/invite/list", {}, { signal }));
+    const hasEnded = invitations?.data && !invitations.data.invites?.some(({ id }) => id === invitationId);
+    const state = hasEnded ? "This invitation was used or revoked, or has expired." : "Waiting for the new board…";
+    announce(progress, joined.length ? bidi`${nameList(joined)} joined the cluster.` : invitations?.describe("the invitation") || state);
+    return { title: "Add a board", subtitle: "Install Solder on the new board first." };
+  };
+  // The URL is shown only once.
+  openDialog({ content: body, render, hasDraft: () => Boolean(invitationId) });
   try {
-    const { url } = await apiPost("v3/cluster/invite", { TTL: DAY_S, uses: 1 });
-    const progress = el("p", { role: "status" }, "Waiting for the new board…");
+    const { url, id } = await apiPost("v3/cluster/invite", { TTL: DAY_S, uses: 1 });
     const step = (title, text) => el("li", {}, el("h3", {}, title), copyBlock(text));
     setContent(
       body,
@@ -28,11 +44,8 @@ export async function openAddBoard() {
       mutedLine("The URL works for one board and expires after 24 hours. Treat it like a password: it gives access to all data."),
       progress,
     );
-    const timer = setInterval(() => {
-      const joined = allBoards().filter(({ id, name }) => !existing.includes(id) && name).map(({ name }) => name);
-      if (joined.length) setContent(progress, bidi`${nameList(joined)} joined the cluster.`);
-      if (joined.length || !body.isConnected) clearInterval(timer);
-    }, 500);
+    invitationId = id;
+    scheduleRender();
   } catch (error) {
     setContent(body, errorLine(errorText(error)));
   }
@@ -47,7 +60,19 @@ async function qrCode(text) {
   return svgEl("svg", attributes, svgEl("path", { d: `M-4-4h${size}v${size}h-${size}z`, fill: "#fff" }), svgEl("path", { d: path, fill: "#000" }));
 }
 
-const listTokens = async () => (await apiPost("v3/cluster/access/list")).accesses || [];
+async function listTokens(signal) {
+  const { accesses = [] } = await apiPost("v3/cluster/access/list", {}, { signal });
+  return accesses.map((token) => ({ ...token, expiresAtMs: token.TTL < 0 ? null : Date.now() + (token.TTL ?? 0) * 1000 }));
+}
+
+/** The list needs a quorum, so it is also loaded when the cluster loses or regains its leader. */
+const queryTokens = (id = "tokens") => query(id, [model.tokenChanges, model.cluster.hasLeader], listTokens);
+
+/** Says if a token no longer exists. Each dialog has its own query, because a list that is older than the token would lack it. */
+function tokenNotice(name) {
+  const tokens = queryTokens(`token ${name}`);
+  return tokens.data && !tokens.data.some((token) => token.name === name) && "This access token was revoked or has expired.";
+}
 
 /** Returns the first unused name of `phone`, `phone-2` and so on. */
 async function unusedTokenName(base) {
@@ -80,18 +105,32 @@ export function openAddPhone() {
     ["read", "Read-only"],
     ...Object.keys(guests).map((id) => [id, `Switch only ${id}`]),
   ]);
-  const create = async () => {
+  const submit = async () => {
     const [path, fields] = PHONE_TOKENS[rights.value] ?? guests[rights.value];
-    const { page } = await apiPost(path, { name: await unusedTokenName(name.value.trim().replace(/\s+/g, "-")), ...fields });
-    const note = "The code works once and expires after 10 minutes. If the browser warns about the certificate, choose to continue.";
-    form.replaceWith(el("div", { class: "details" }, await qrCode(page), el("p", {}, "Scan the QR code, or open this URL on the phone:"), copyBlock(page), mutedLine(note)));
+    const tokenName = await unusedTokenName(name.value.trim().replace(/\s+/g, "-"));
+    const { page } = await apiPost(path, { name: tokenName, ...fields });
+    openLoginCode(tokenName, page, await qrCode(page));
   };
-  const form = submitForm("Show QR code", create, labelled("Name of the access token", name), labelled("Permissions", rights));
-  return openDialog("Connect a phone", "", form);
+  const fields = [labelled("Name of the access token", name), labelled("Permissions", rights)];
+  openForm({ heading: () => ({ title: "Connect a phone" }), fields, action: "Show QR code", submit });
 }
 
-function describePermissions({ write_prefixes: writable, read_prefixes: readable, switch_devices: switches, TTL: ttl }) {
-  const expiry = ttl > 0 && `. Expires in ${plural(Math.ceil(ttl / DAY_S), "day")}`;
+function openLoginCode(tokenName, url, picture) {
+  const expiresAt = new Date(Date.now() + CODE_TTL_MS);
+  const note = `The code works once, until ${formatTime(expiresAt)}. If the browser warns about the certificate, choose to continue.`;
+  const content = el("div", { class: "details" }, picture, el("p", {}, "Scan the QR code, or open this URL on the phone:"), copyBlock(url), mutedLine(note));
+  const render = () => {
+    const notice = tokenNotice(tokenName) || (Date.now() > expiresAt && "This code has expired.");
+    content.hidden = Boolean(notice);
+    return { title: "Connect a phone", subtitle: bidi`${tokenName}`, notice };
+  };
+  // The code is shown only once.
+  openDialog({ content, render, hasDraft: () => true });
+}
+
+function describePermissions({ write_prefixes: writable, read_prefixes: readable, switch_devices: switches, expiresAtMs }) {
+  const expiry = expiresAtMs && `. Expires in ${formatDuration(expiresAtMs - Date.now())}`;
+  if (writable?.[0] === "") return ["Can do everything", expiry];
   const keys = (prefixes) => (prefixes[0] ? ["keys under ", nameList(prefixes)] : "all keys");
   const isDevice = (prefix) => switches && prefix.startsWith("devices/");
   const devices = (writable ?? []).filter(isDevice).map((prefix) => prefix.slice("devices/".length, -1));
@@ -104,33 +143,30 @@ function describePermissions({ write_prefixes: writable, read_prefixes: readable
   return [joinNodes(abilities, ". "), expiry];
 }
 
-/** Revoking cannot be undone, so it takes a second tap. */
-function tokenRow(token, reload) {
+const describeToken = (token) => [token.name === session.limits.access && "This browser. ", describePermissions(token)];
+
+function confirmRevocation(token) {
   const { name } = token;
-  let isArmed = false;
-  const onclick = async () => {
-    if (!isArmed) {
-      isArmed = true;
-      setContent(button, "Confirm");
-      return setAttr(button, "aria-label", `Confirm revoking ${name}`);
-    }
-    try {
-      const { unaware = [] } = await apiPost("v3/cluster/access/revoke", { name });
-      showToast([bidi`Revoked ${name}`, unaware.length && bidi`. Unreachable boards accept it until they reconnect: ${nameList(unaware)}`]);
-    } catch (error) {
-      showToast(errorText(error));
-    }
-    reload();
+  const submit = async () => {
+    const { unaware = [] } = await apiPost("v3/cluster/access/revoke", { name });
+    showToast([bidi`Revoked ${name}`, unaware.length && bidi`. Unreachable boards accept it until they reconnect: ${nameList(unaware)}`]);
   };
-  const button = el("button", { class: "danger", "aria-label": `Revoke ${name}`, onclick }, "Revoke");
-  return el("li", {}, el("div", { class: "grow" }, el("h3", { dir: "auto" }, name), mutedLine(name === session.limits.access ? "This browser" : describePermissions(token))), button);
+  const heading = () => ({ title: `Revoke ${name}?`, subtitle: describeToken(token), notice: tokenNotice(name) });
+  openForm({ heading, fields: [el("p", {}, "Everyone who uses this token loses access. This cannot be undone.")], action: "Revoke", submit });
+}
+
+function tokenRow(token) {
+  const button = actionButton("Revoke", () => confirmRevocation(token), "danger");
+  setAttr(button, "aria-label", `Revoke ${token.name}`);
+  setAttr(button, "data-id", `revoke ${token.name}`);
+  return el("li", {}, el("div", { class: "grow" }, el("h3", { dir: "auto" }, token.name), mutedLine(describeToken(token))), button);
 }
 
 /** The access tokens and the backup. Hidden if this browser may not manage them. */
 export function adminPanel() {
   const [cached, list, message] = [elementCache(), el("ul", { class: "list" }), mutedLine()];
-  const addButton = el("button", { onclick: () => openAddPhone().addEventListener("close", reload) }, icon("phone"), "Add");
-  const tokens = el("section", {}, el("header", {}, el("h2", {}, "Access tokens"), addButton), list, message);
+  const addButton = actionButton([icon("phone"), "Add"], openAddPhone);
+  const tokens = el("section", {}, el("header", {}, el("h2", {}, "Access tokens"), addButton), message, list);
   const backup = [
     el("header", {}, el("h2", {}, "Backup")),
     el("p", {}, "A backup protects your data against mistakes and the loss of all boards."),
@@ -138,20 +174,14 @@ export function adminPanel() {
     mutedLine(prose("It has no device definitions or access tokens. To save everything, run `sudo solder backup FILE` on each board.")),
   ];
   const element = el("div", { class: "halves", hidden: true }, tokens, el("section", {}, backup));
-  const reload = async () => {
-    try {
-      const all = await listTokens();
-      syncChildren(list, all.map((token) => cached(token.name, token, () => tokenRow(token, reload))));
-      setContent(message, !all.length && "Add an access token to connect a phone or laptop.");
-    } catch (error) {
-      setContent(message, errorText(error));
-    }
-  };
   return {
     element,
     render() {
-      if (element.hidden && canAdminister()) reload();
       element.hidden = !canAdminister();
+      if (element.hidden) return;
+      const result = queryTokens();
+      syncChildren(list, result.data?.map((token) => cached(token.name, plainText(describeToken(token)), () => tokenRow(token))));
+      announce(message, result.describe("the access tokens") || (!result.data.length && "Add an access token to connect a phone or laptop."));
     },
   };
 }

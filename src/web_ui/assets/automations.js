@@ -1,13 +1,14 @@
 // The list of an output's rules, buttons and limit: what each does, and the buttons that change it.
 
 import { announce, bidi, buttonRow, el, errorLine, mutedLine } from "./dom.js";
-import { setAttr, setContent, showError, syncChildren } from "./dom.js";
+import { serverText, setAttr, setContent, showError, syncChildren } from "./dom.js";
 import { capitalize, formatDay, formatTime } from "./format.js";
-import { button, openForm } from "./forms.js";
-import { describeRule, withUnit } from "./gates.js";
+import { actionButton, openForm } from "./forms.js";
+import { ruleSentence, withUnit } from "./gates.js";
 import { mayIgnoreRule } from "./priorities.js";
-import { NEW_LIMIT, openRuleEditor } from "./rule-editor.js";
+import { NEW_LIMIT, openRuleEditor, ruleNotice } from "./rule-editor.js";
 import { canEdit, sendEdit } from "./rules.js";
+import { isOutdated } from "./state.js";
 
 /** @import { View } from "./output.js" */
 /** @import { Device } from "./priorities.js" */
@@ -34,7 +35,7 @@ function describeProgress(output, { source, fields }) {
   if (fields?.isPaused) return "Paused";
 
   const progress = output.progress?.[source];
-  if (!progress || !fields) return "";
+  if (!progress || !fields || isOutdated(output)) return "";
 
   // An override ends at the rule's next change. With any other note, that change would not switch
   // the output.
@@ -54,11 +55,6 @@ function ruleTitle({ source, fields }) {
   return fields.name === undefined ? capitalize(fields.form) : bidi`Rule ${fields.name}`;
 }
 
-/** @param {StoredRule} rule */
-function ruleSentence({ fields, value }) {
-  return fields ? describeRule(fields) : bidi`Invalid: “${value}”`;
-}
-
 /**
  * @param {Device} output
  * @param {StoredRule} rule
@@ -66,8 +62,11 @@ function ruleSentence({ fields, value }) {
 function confirmRemoval(output, rule) {
   const isLimit = rule.source === "limit";
   openForm({
-    title: `Remove this ${isLimit ? "limit" : (rule.fields?.form ?? "rule")}?`,
-    subtitle: ruleSentence(rule),
+    heading: () => ({
+      title: `Remove this ${isLimit ? "limit" : (rule.fields?.form ?? "rule")}?`,
+      subtitle: ruleSentence(rule),
+      notice: ruleNotice(output, rule),
+    }),
     fields: [isLimit && el("p", {}, bidi`${output.name} may switch on immediately.`)],
     action: "Remove",
     async submit() {
@@ -103,9 +102,9 @@ class RuleItem {
     this.sentence = el("p");
     this.progress = mutedLine();
     this.error = errorLine();
-    this.edit = button("Edit", () => this.openEditor());
-    this.pause = button("Pause", () => this.togglePause());
-    const remove = button("Remove", () => confirmRemoval(this.output, this.rule));
+    this.edit = actionButton("Edit", () => this.openEditor());
+    this.pause = actionButton("Pause", () => this.togglePause());
+    const remove = actionButton("Remove", () => confirmRemoval(this.output, this.rule));
     this.buttons = buttonRow(this.edit, this.pause, remove);
     this.element = el("li", {}, this.title, this.sentence, this.progress, this.buttons, this.error);
   }
@@ -115,11 +114,12 @@ class RuleItem {
    * @param {StoredRule} rule
    */
   update(output, rule) {
+    if (rule.value !== this.rule.value) setContent(this.error);
     this.output = output;
     this.rule = rule;
     announce(this.title, ruleTitle(rule));
     announce(this.sentence, ruleSentence(rule));
-    announce(this.progress, describeProgress(output, rule));
+    announce(this.progress, serverText(describeProgress(output, rule)));
     announce(this.pause, rule.fields?.isPaused ? "Resume" : "Pause");
 
     this.buttons.hidden = !canEdit(output, rule.source);

@@ -2,13 +2,14 @@
 
 import { adminPanel, canAddBoard, openAddBoard } from "./access.js";
 import { conditionTitle, conditionView, taskFailureView } from "./conditions.js";
-import { bidi, buttonRow, el, elementCache, errorLine, icon, isolate, joinNodes, nameList, openDialog, prose, sectionIntro, showError, syncChildren } from "./dom.js";
+import { openDialog } from "./dialogs.js";
+import { bidi, buttonRow, el, elementCache, errorLine, icon, isolate, joinNodes, nameList, prose, sectionIntro, showError, syncChildren } from "./dom.js";
 import { failoverTargets } from "./failover.js";
 import { capitalize, formatTimestamp } from "./format.js";
 import { clusterConditions } from "./problems.js";
 import { listFilter } from "./search.js";
-import { writeKey } from "./server.js";
-import { allBoards, allDevices, model } from "./state.js";
+import { canWrite, overwriteKey, toHex } from "./server.js";
+import { allBoards, allDevices, lastKnown, model } from "./state.js";
 
 const ROLE_DESCRIPTIONS = {
   leader: "Leader: holds all data and orders all writes",
@@ -27,7 +28,7 @@ const BOARDS_LISTED_MAX = 5;
 /** One bar for each voter, in two groups: the voters that a quorum needs, and the spare voters. */
 function quorumBars() {
   const { voters, online, needed, spare } = model.status.headline.quorum;
-  if (!(voters > 1) || model.disconnectedAt) return null;
+  if (!(voters > 1) || model.outdatedSince) return null;
   const group = (from, to, text) => {
     const state = (index) => (index < online ? "good" : to === needed ? "missing" : "offline");
     const bars = Array.from({ length: to - from }, (_, index) => el("i", { "data-state": state(from + index) }));
@@ -40,13 +41,13 @@ function quorumBars() {
 
 /** Returns the title and the text of the section's summary. */
 function toleranceSummary() {
-  if (model.disconnectedAt) return ["Cluster status unknown", "This list may be out of date. Open another board’s web UI for the current status."];
+  if (model.outdatedSince) return ["Cluster status unknown", ["This list may be out of date.", model.isUnreachable && " Open another board’s web UI for the current status."]];
   const { text, advice, quorum } = model.status.headline;
   const rule = quorum.voters > 1 && `A quorum needs ${quorum.needed} of ${quorum.voters} voters. `;
   return [text, [rule, advice && prose(`${advice}.`)]];
 }
 
-function openBoardDialog(board) {
+function boardDetails(board) {
   const { peerURLs, clientURLs } = board;
   const sentence = (text) => text && prose(capitalize(text));
   const facts = [
@@ -63,8 +64,22 @@ function openBoardDialog(board) {
     ["Storage", sentence(board.disk)],
     ["Details unavailable", sentence(board.unknown)],
   ];
-  openDialog(board.name, "", boardNotes(board), el("dl", { class: "properties" }, facts.map(([name, value]) => value && el("div", {}, el("dt", {}, name), el("dd", {}, value)))));
+  return el("div", { class: "details" }, boardNotes(board), el("dl", { class: "properties" }, facts.map(([name, value]) => value && el("div", {}, el("dt", {}, name), el("dd", {}, value)))));
 }
+
+function openBoardDialog({ id, name }) {
+  const [cached, content] = [elementCache(), el("div")];
+  const render = () => {
+    const board = model.boards.get(id);
+    syncChildren(content, board && cached("details", boardInputs(board), () => boardDetails(board)));
+    if (!board) return { title: name, notice: "This board is no longer a member of the cluster." };
+    return { title: board.name, subtitle: lastKnown(BOARD_STATES[board.state]) };
+  };
+  openDialog({ content, render });
+}
+
+/** Everything that a board's row and dialog depend on, for `elementCache`. */
+const boardInputs = (board) => [board, queuedDevices(board), failoverTargets, model.outdatedSince, new Date().toDateString()];
 
 const queuedDevices = ({ name }) => allDevices().filter(({ board, wanted }) => board === name && wanted?.waits);
 
@@ -85,7 +100,7 @@ function boardRow(board) {
   const problems = board.conditions.filter(({ code }) => code !== "board-offline").map(({ code }) => conditionTitle(code));
   const caption = [
     el("span", { class: "name", dir: "auto" }, board.name),
-    subtitle("state", BOARD_STATES[board.state], board.role, board.isHere && "serves this web UI"),
+    subtitle("state", lastKnown(BOARD_STATES[board.state]), board.role, board.isHere && "serves this web UI"),
     problems.length && subtitle("problems", ...problems),
     subtitle("host", isolate(board.addresses?.[0]), board.version && bidi`version ${board.version}`),
     subtitle("wear", capitalize(board.card || (board.written ? `wrote ${board.written}` : ""))),
@@ -98,7 +113,7 @@ function boardRow(board) {
 function demoPanel() {
   const cutOff = model.cluster.demo;
   const message = errorLine();
-  const button = (label, name) => el("button", { "data-id": `demo ${name}`, onclick: () => writeKey("demo/cut-off", name).catch((error) => showError(message, error)) }, label);
+  const button = (label, name) => el("button", { "data-id": `demo ${name}`, "data-acts": true, onclick: () => overwriteKey("demo/cut-off", name).catch((error) => showError(message, error)) }, label);
   const [text, buttons] = cutOff
     ? [bidi`${cutOff} is cut off. The other boards keep working: try switching a lamp or changing a key.`, button(`Reconnect ${cutOff}`, "")]
     : ["These boards run on your computer. Cut off a board to simulate a power failure.", allBoards().map(({ name, isHere, state }) => !isHere && state !== "away" && button(`Cut off ${name}`, name))];
@@ -124,18 +139,18 @@ export const boardsSection = {
     const all = allBoards();
     const { demo } = model.cluster;
     const names = all.map(({ name }) => name);
-    const addButton = () => el("button", { class: all.length === 1 && "main", "data-id": "add", onclick: openAddBoard }, icon("plus"), "Add a board");
+    const addButton = () => el("button", { class: all.length === 1 && "main", "data-id": "add", "data-acts": true, onclick: openAddBoard }, icon("plus"), "Add a board");
     const intro = () => sectionIntro(...toleranceSummary(), quorumBars(), canAddBoard() && addButton());
     syncChildren(
       this.intro,
-      this.cached("intro", [all.length, model.status.headline, model.disconnectedAt, canAddBoard()], intro),
+      this.cached("intro", [all.length, model.status.headline, model.outdatedSince, canAddBoard()], intro),
       clusterConditions().map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
       model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
-      typeof demo === "string" && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),
+      typeof demo === "string" && canWrite(toHex("demo/cut-off")) && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),
     );
     this.list.classList.toggle("cards", all.length > BOARDS_LISTED_MAX);
     const found = this.filter.apply(all, BOARDS_UNFILTERED_MAX, ({ name }) => [name]).sort((a, b) => boardOrder(a) - boardOrder(b));
-    syncChildren(this.list, found.map((board) => this.cached(board.id, [board, queuedDevices(board), failoverTargets], () => boardRow(board))));
+    syncChildren(this.list, found.map((board) => this.cached(board.id, boardInputs(board), () => boardRow(board))));
     this.admin.render();
   },
 };

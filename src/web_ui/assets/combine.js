@@ -1,8 +1,10 @@
 // Describes and removes an output's stored combine mode.
 
+import { deviceNotice } from "./device.js";
 import { bidi, el } from "./dom.js";
 import { openForm } from "./forms.js";
 import { sendEdit } from "./rules.js";
+import { model } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
 
@@ -31,8 +33,11 @@ export function describeCombine({ combine, rules, progress = {} }) {
 export function confirmModeRemoval(device) {
   const shown = { source: "combine", value: device.combine ?? "", fields: null };
   openForm({
-    title: "Remove this mode?",
-    subtitle: describeCombine(device),
+    heading() {
+      const hasChanged = model.devices.get(device.id)?.combine !== device.combine;
+      const notice = deviceNotice(device.id) || (hasChanged && "The mode has changed meanwhile.");
+      return { title: "Remove this mode?", subtitle: describeCombine(device), notice };
+    },
     fields: [el("p", {}, bidi`${device.name} may switch on immediately.`)],
     action: "Remove",
     async submit() {

@@ -1,33 +1,17 @@
-// Renders one device as a tile, a row or a dialog's control, and sends its commands.
+// Renders one device as a tile, a row or a dialog's control.
 
-import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, plainText, setAttr } from "./dom.js";
+import { commandError, isBusy, pendingValue, sendCommand, toNumber } from "./commands.js";
+import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, plainText, serverText } from "./dom.js";
 import { capitalize, formatTimestamp, withMinus } from "./format.js";
-import { hasSparkline, sparkline } from "./history.js";
+import { sparkline, sparklineVersion } from "./history.js";
 import { describeHold } from "./priorities.js";
 import { deviceProblems } from "./problems.js";
 import { describeAlarmCause } from "./readings.js";
-import { canWriteDevice, postCommand } from "./server.js";
+import { canWriteDevice } from "./server.js";
 import { describeCause, isAlerting, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
-/** A board reports a new level shortly after it confirms the command. The slider keeps its position for this long. */
-const REPORT_DELAY_MS = 1000;
-
-/** The latest command and the latest error of each device, by device ID. */
-const latestCommands = new Map();
-const commandErrors = new Map();
-
-/** A command is complete when the device has no pending level. That event can arrive after the response. */
-function isBusy({ id, wanted }) {
-  const command = latestCommands.get(id);
-  return Boolean(command) && (!command.hasResponse || Boolean(wanted));
-}
-
-let notifyCommandChange = () => {};
-
-/** Registers the function to call when a command starts or ends. */
-export function onCommandChange(listener) {
-  notifyCommandChange = listener;
-}
+/** A board's reason may quote a setting or a command in backticks. */
+const reasonText = (reason) => el("bdi", {}, serverText(reason));
 
 /** Whether the device has a command that its board has not received yet. */
 const isQueued = ({ wanted }) => wanted?.waits;
@@ -38,12 +22,12 @@ function deviceStatus(device) {
   const label = stateLabel(device);
   const at = since && formatTimestamp(since);
   const labelSince = at ? `${label} since ${at}` : label;
-  if (device.hasFailed) return [isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reason}`];
+  if (device.hasFailed) return [isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reasonText(reason)}`];
   if (isQueued(device) && isOutdated(device)) return [isKnown && `${labelSince}. `, bidi`Switches to ${wanted.level} when ${board} is back online`];
-  if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${wanted.why}`;
+  if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${reasonText(wanted.why)}`;
   if (isOutdated(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
   if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} ${isOffline(board) ? "is offline" : "has not reported"}`;
-  if (reason) return bidi`${label}. ${capitalize(reason)}`;
+  if (reason) return bidi`${label}. ${reasonText(capitalize(reason))}`;
   if (device.throttled) return `${label}. Throttled: it changes too often`;
   const change = joinNodes([labelSince, describeCause(device.cause, board)], ", ");
   return joinNodes([change, describeHold(device)], ". ");
@@ -61,38 +45,32 @@ const isSimulated = ({ board, line }) => model.lines.get(board)?.used.includes(l
 
 /** Everything that a device's element depends on, for `elementCache`. */
 export function renderInputs(device) {
-  return [device, isOutdated(device), isOffline(device.board), isBusy(device), commandErrors.get(device.id), isSimulated(device), canSwitch(device), hasSparkline(device), device.alert && plainText(describeAlarmCause(device)), new Date().toDateString()];
+  const command = [isBusy(device), pendingValue(device), commandError(device)];
+  const text = plainText(deviceStatus(device), describeAlarmCause(device));
+  return [device, isOutdated(device), command, text, isSimulated(device), maySwitch(device), canSwitch(device), sparklineVersion(device)];
 }
 
 /** Whether this browser has the permission to command the device. */
 export const maySwitch = (device) => device.isSwitchable || canWriteDevice(device.id, "set");
 
 /** Without a quorum, only this board's devices can be switched. */
-export const canSwitch = (device) => maySwitch(device) && !model.disconnectedAt && (!isOutdated(device) || model.cluster.hasLeader);
+export const canSwitch = (device) => maySwitch(device) && !model.outdatedSince && (!isOutdated(device) || model.cluster.hasLeader);
 
-/** Sends a command. If the device's board is offline, the command is queued and can be cancelled. */
-export async function sendCommand(device, value) {
-  if (isBusy(device)) return;
-  const command = { hasResponse: false };
-  latestCommands.set(device.id, command);
-  commandErrors.delete(device.id);
-  notifyCommandChange();
-  const request = { board: device.board, name: device.key, value, when: isOutdated(device) ? "back" : "now" };
-  const response = await postCommand(request).catch((error) => ({ error: error.message }));
-  if (response.error) commandErrors.set(device.id, response.error.replace(`${device.id}: `, ""));
-  command.hasResponse = true;
-  notifyCommandChange();
-  setTimeout(() => {
-    if (latestCommands.get(device.id) === command) latestCommands.delete(device.id);
-    notifyCommandChange();
-  }, response.error || request.when === "back" ? 0 : REPORT_DELAY_MS);
+/** If the device's board is offline, the command is queued and can be cancelled. */
+const sendOrQueue = (device, value) => sendCommand(device, value, isOutdated(device) ? "back" : "now");
+
+/** Says what a form about this device should warn about. */
+export function deviceNotice(id) {
+  const device = model.devices.get(id);
+  if (!device) return "This device no longer exists.";
+  return isOutdated(device) && bidi`${device.board} ${isOffline(device.board) ? "is offline" : "has not reported"}, so the device’s state is unknown.`;
 }
 
 const accessibleName = ({ name, room }) => `${name}, ${room}`;
 
 function commandButton(device, text, value, label) {
   const attributes = { class: "action", "data-id": device.id, disabled: !canSwitch(device), "aria-label": `${label || text}: ${accessibleName(device)}` };
-  return el("button", { ...attributes, onclick: () => sendCommand(device, value) }, text);
+  return el("button", { ...attributes, onclick: () => sendOrQueue(device, value) }, text);
 }
 
 /** A switch, or the buttons that replace it in the device's current state. */
@@ -108,36 +86,26 @@ function deviceControl(device, className, picture) {
     return el("span", { class: "buttons" }, commandButton(device, "Off", "off"), commandButton(device, "On", "on"));
   }
   const attributes = { class: className, role: "switch", "data-id": device.id, "aria-label": accessibleName(device), "aria-checked": String(device.isOn) };
-  const onclick = () => sendCommand(device, device.isOn ? "off" : "on");
+  const onclick = () => sendOrQueue(device, device.isOn ? "off" : "on");
   return el("button", { ...attributes, "aria-busy": isBusy(device) && "true", disabled: !canSwitch(device), onclick }, picture, el("span", { class: "rocker" }));
 }
 
 function levelSlider(device) {
-  if (!device.dims || device.momentary || !device.isKnown || isOutdated(device) || device.wanted) return null;
+  if (!device.dims || device.momentary || !device.isKnown || isOutdated(device) || (device.wanted && !isBusy(device))) return null;
   const updateFill = () => input.style.setProperty("--level", input.value / 100);
-  const oninput = () => {
-    // Prevents a report from replacing the slider while the user drags it.
-    setAttr(input, "data-held", true);
-    updateFill();
-  };
-  const onchange = async () => {
-    await sendCommand(device, input.value === "0" ? "off" : `${input.value}%`);
-    setTimeout(() => {
-      setAttr(input, "data-held", false);
-      notifyCommandChange();
-    }, REPORT_DELAY_MS);
-  };
-  const attributes = { type: "range", min: "0", max: "100", step: "5", value: device.level, "data-id": `${device.id} level` };
-  const input = el("input", { ...attributes, "aria-label": `Level: ${accessibleName(device)}`, disabled: !canSwitch(device), oninput, onchange });
+  const onchange = () => sendCommand(device, input.value === "0" ? "off" : `${input.value}%`);
+  const pending = pendingValue(device);
+  const attributes = { type: "range", min: "0", max: "100", step: "5", value: pending ? toNumber(pending) : device.level, "data-id": `${device.id} level` };
+  const input = el("input", { ...attributes, "aria-label": `Level: ${accessibleName(device)}`, disabled: !canSwitch(device), oninput: updateFill, onchange });
   updateFill();
   return input;
 }
 
-const commandError = ({ id }) => commandErrors.has(id) && errorLine(errorText({ message: commandErrors.get(id) }));
+const commandErrorLine = (device) => commandError(device) && errorLine(errorText({ message: commandError(device) }));
 
 /** The device's name, as a button that calls `openDetails`. */
 function detailsButton(device, openDetails, ...children) {
-  const attributes = { class: "caption", "aria-haspopup": "dialog", "data-id": `${device.id} details`, onclick: () => openDetails(device) };
+  const attributes = { class: "caption", "aria-haspopup": "dialog", "data-id": `${device.id} details`, onclick: () => openDetails(device.id) };
   return el("button", attributes, el("span", { class: "name", dir: "auto" }, device.name), children);
 }
 
@@ -155,7 +123,7 @@ export function deviceTile(device, openDetails) {
   const picture = icon(device.picture);
   const control = deviceControl(device, "top", picture);
   const top = control?.matches(".top") ? control : el("div", { class: "top" }, picture, control);
-  return el("li", { class: "tile", "data-appearance": appearance(device) }, top, detailsButton(device, openDetails, statusSpan(device)), levelSlider(device), commandError(device));
+  return el("li", { class: "tile", "data-appearance": appearance(device) }, top, detailsButton(device, openDetails, statusSpan(device)), levelSlider(device), commandErrorLine(device));
 }
 
 export function deviceRow(device, openDetails) {
@@ -164,10 +132,12 @@ export function deviceRow(device, openDetails) {
     const trend = isOutdated(device) || device.throttled ? statusSpan(device) : sparkline(device);
     return el("li", { class: "row sensor", "data-appearance": appearance(device) }, detailsButton(device, openDetails, trend, value));
   }
-  return el("li", { class: "row", "data-appearance": appearance(device) }, detailsButton(device, openDetails, statusSpan(device)), deviceControl(device, "switch"), levelSlider(device), commandError(device));
+  return el("li", { class: "row", "data-appearance": appearance(device) }, detailsButton(device, openDetails, statusSpan(device)), deviceControl(device, "switch"), levelSlider(device), commandErrorLine(device));
 }
 
 /** The state and the controls in a device's dialog. */
 export function devicePanel(device) {
-  return el("div", { class: "panel", "data-appearance": appearance(device) }, el("p", {}, deviceStatus(device), causeSpan(device)), deviceControl(device, "switch"), levelSlider(device), commandError(device));
+  const isReading = device.kind === "sensor" && device.isKnown && !device.hasFailed;
+  const status = isReading ? bidi`${isOutdated(device) ? "Last known:" : "Now"} ${withMinus(device.rounded)} ${device.unit}` : deviceStatus(device);
+  return el("div", { class: "panel", "data-appearance": appearance(device) }, el("p", {}, status, causeSpan(device)), deviceControl(device, "switch"), levelSlider(device), commandErrorLine(device));
 }

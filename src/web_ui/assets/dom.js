@@ -1,6 +1,7 @@
-// DOM helpers, icons and dialogs. Strings always become text nodes, so user text is never parsed as HTML.
+// DOM helpers and icons. Strings always become text nodes, so user text is never parsed as HTML.
 
 import { capitalize } from "./format.js";
+import { isPressed } from "./gestures.js";
 
 /** Flattens nested lists and drops falsy items, so that callers can write `condition && element`. */
 export const compact = (parts) => parts.flat(Infinity).filter(Boolean);
@@ -50,18 +51,28 @@ export function syncChildren(parent, ...children) {
   });
 }
 
+/** A cache of this size drops the elements that have left the page. */
+const CACHED_MAX = 1000;
+
 /**
  * Returns a function that caches elements by ID, and rebuilds an element only when its `inputs` change.
- * This preserves text selections. An element that the user is dragging (`data-held`) is never rebuilt.
+ * This preserves text selections. An element that the user is pressing or dragging is rebuilt afterwards.
  */
 export function elementCache() {
   const cache = new Map();
+  let sweepAt = CACHED_MAX;
+  const sweep = () => {
+    for (const [id, { element }] of cache) if (!element.isConnected) cache.delete(id);
+    sweepAt = cache.size + CACHED_MAX;
+  };
   return (id, inputs, build) => {
     const text = JSON.stringify(inputs);
     const cached = cache.get(id);
-    if (cached && (cached.text === text || cached.element.querySelector("[data-held]"))) return cached.element;
+    if (cached && (cached.text === text || isPressed(cached.element))) return cached.element;
     const element = build();
     cache.set(id, { text, element });
+    // New elements join the page only at the end of this render.
+    if (cache.size === sweepAt) queueMicrotask(sweep);
     return element;
   };
 }
@@ -80,10 +91,13 @@ export const nameList = (names, last = " and ") => names.map((name, index) => [i
 const inlineCode = (text) => el("code", { dir: "ltr" }, text);
 
 /** Renders text in which `commands` are enclosed in backticks. */
-export const prose = (text, renderCode = copyableCode) => text.split("`").map((part, index) => (index % 2 ? renderCode(part) : part));
+export const prose = (text, renderCode = copyableCode) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? renderCode(part) : part));
 
-/** An error message may quote user input in backticks, so its code spans get no copy button. */
-export const errorText = (error) => prose(capitalize(error.message), inlineCode);
+/** A message from the server. It may quote user input in backticks, so its code spans get no copy button. */
+export const serverText = (text) => prose(text, inlineCode);
+
+/** The prefixes and the Go term in etcd's messages are meant for programs. */
+export const errorText = ({ message }) => serverText(capitalize(message.replace(/^((etcdserver|mvcc|auth): )+/, "").replace(/^context deadline exceeded/, "the request timed out")));
 
 export const errorLine = (...children) => el("p", { class: "error", role: "alert" }, children);
 
@@ -141,31 +155,6 @@ const ICONS = {
 };
 
 export const icon = (name) => svgEl("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": "true" }, svgEl("path", { d: ICONS[name] || ICONS.lamp }));
-
-/** Opens a modal dialog, which is a bottom sheet on a phone. Escape or a tap outside closes it. */
-export function openDialog(title, subtitle, ...children) {
-  const close = el("button", { class: "close", "aria-label": "Close", onclick: () => dialog.close() }, icon("close"));
-  const heading = el("div", {}, el("h2", { class: "clamp", dir: "auto", tabindex: "-1", autofocus: true }, title), mutedLine(subtitle));
-  const attributes = { "aria-label": title, onclose: () => dialog.remove(), onclick: (event) => event.target === dialog && dialog.close() };
-  const dialog = el("dialog", attributes, el("div", { class: "inside" }, el("header", {}, heading, close), children));
-  // A busy browser delays the `close` event. Until then, a closed dialog would keep the IDs that this one needs.
-  for (const closed of document.querySelectorAll("dialog:not([open])")) closed.remove();
-  document.body.append(dialog);
-  dialog.showModal();
-  return dialog;
-}
-
-/** Confirms an action. `undo` is an optional async function. There is no timeout, because reading speeds differ. */
-export function showToast(content, undo) {
-  const toast = document.getElementById("toast");
-  const dismiss = () => setContent(toast);
-  const onclick = () => {
-    dismiss();
-    undo().catch((error) => showToast(errorText(error)));
-  };
-  const close = el("button", { class: "close", "aria-label": "Close this message", onclick: dismiss }, icon("close"));
-  setContent(toast, el("p", {}, el("span", {}, content), undo && el("button", { onclick }, "Undo"), close));
-}
 
 /** The summary at the top of a section. */
 export const sectionIntro = (title, text, ...more) => el("section", { class: "intro" }, el("div", {}, el("h2", {}, title), el("p", {}, text)), more);

@@ -1,5 +1,6 @@
 // Failover to another board's web UI. The one-time login codes are fetched in advance, while this board is online.
 
+import { scheduleRender } from "./render.js";
 import { apiGet } from "./server.js";
 
 /** Codes expire after a day. The request for new codes also renews the login cookie of a tab that stays open. */
@@ -16,6 +17,7 @@ export async function refreshFailoverTargets(boards) {
   if (online === codesFetchedFor && Date.now() - codesFetchedMs < CODE_REFRESH_MS) return;
   [codesFetchedMs, codesFetchedFor] = [Date.now(), online];
   failoverTargets = (await apiGet("onward").catch(() => ({ pages: failoverTargets }))).pages;
+  scheduleRender();
 }
 
 /** Returns the first board that responds. The check fails if the browser does not trust the board's certificate. */

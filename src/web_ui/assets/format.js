@@ -5,6 +5,14 @@ export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1)
 /** `1 board`, `3 boards`. */
 export const plural = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 
+/** `10 minutes`, `36 hours` or `2 days`. */
+export function formatDuration(ms) {
+  const minutes = ms / 60000;
+  if (minutes < 1) return "less than a minute";
+  if (minutes < 120) return plural(Math.round(minutes), "minute");
+  return minutes < 47.5 * 60 ? plural(Math.round(minutes / 60), "hour") : plural(Math.round(minutes / 1440), "day");
+}
+
 const collator = new Intl.Collator(undefined, { numeric: true });
 
 /** Returns a comparator for natural order, in which GPIO9 comes before GPIO10. */

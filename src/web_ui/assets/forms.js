@@ -1,6 +1,9 @@
 // Form fields, and a dialog that holds one form.
 
-import { el, openDialog, submitForm, textInput } from "./dom.js";
+import { openDialog } from "./dialogs.js";
+import { el, submitForm, textInput } from "./dom.js";
+
+/** @import { Heading } from "./dialogs.js" */
 
 /** @typedef {[value: string, text: string]} Choice */
 
@@ -21,6 +24,17 @@ const newFieldId = () => `field-${++fieldCount}`;
  */
 export function button(content, onclick) {
   return el("button", { type: "button", onclick }, content);
+}
+
+/**
+ * A button that changes something. `main.js` disables it while the model is outdated.
+ * @param {unknown} content
+ * @param {() => unknown} onclick
+ * @param {string} [className]
+ * @returns {HTMLButtonElement}
+ */
+export function actionButton(content, onclick, className) {
+  return el("button", { type: "button", class: className, "data-acts": true, onclick }, content);
 }
 
 /**
@@ -89,30 +103,16 @@ export function fieldRow(...fields) {
 }
 
 /**
- * Once the user has entered something, a tap outside the dialog no longer closes it.
- * @param {HTMLDialogElement} dialog
- */
-function protectEntries(dialog) {
-  /** @param {Event} event */
-  function ignoreBackdrop(event) {
-    if (event.target === dialog) event.stopImmediatePropagation();
-  }
-
-  const protect = () => dialog.addEventListener("click", ignoreBackdrop, { capture: true });
-  dialog.addEventListener("input", protect, { once: true });
-}
-
-/**
  * Opens a form in a dialog. The dialog closes if `submit` succeeds, and shows its error if not.
  * @param {object} form
- * @param {string} form.title
- * @param {unknown} form.subtitle
+ * @param {() => Heading} form.heading It is called after each change of the model.
  * @param {unknown[]} [form.fields]
  * @param {string} form.action The text of the button.
  * @param {() => Promise<void>} form.submit
  */
-export function openForm({ title, subtitle, fields = [], action, submit }) {
+export function openForm({ heading, fields = [], action, submit }) {
   let isSubmitting = false;
+  let hasDraft = false;
 
   // A double tap must not send the request twice.
   async function submitOnce() {
@@ -127,6 +127,10 @@ export function openForm({ title, subtitle, fields = [], action, submit }) {
     dialog.close();
   }
 
-  const dialog = openDialog(title, subtitle, submitForm(action, submitOnce, fields));
-  protectEntries(dialog);
+  const form = submitForm(action, submitOnce, fields);
+  form.lastChild.toggleAttribute("data-acts");
+  form.addEventListener("input", () => {
+    hasDraft = true;
+  });
+  const dialog = openDialog({ content: form, render: heading, hasDraft: () => hasDraft });
 }

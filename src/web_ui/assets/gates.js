@@ -6,6 +6,7 @@ import { capitalize, withMinus } from "./format.js";
 import { deviceName, model } from "./state.js";
 
 /** @import { Bound, Gate, RuleFields, StateGate, TimeGate, ValueGate } from "./rules.js" */
+/** @import { StoredRule } from "./rules.js" */
 
 const IF_UNKNOWN_SENTENCES = new Map([
   ["on", " Also on while that is unknown."],
@@ -131,11 +132,16 @@ function describeBase({ form, base, action, gesture, minOn, minOff }) {
 }
 
 /** @param {RuleFields} fields */
-export function describeRule(fields) {
+function describeRule(fields) {
   const conditions = joinNodes(fields.conditions.map(describeGate), " and ");
   const end = [".", IF_UNKNOWN_SENTENCES.get(fields.ifUnknown ?? "")];
 
   if (fields.form === "limit") return ["May be on only while ", conditions, end];
   if (fields.form === "rule") return [capitalize(fields.level), " while ", conditions, end];
   return [describeBase(fields), conditions.length && [", but only while ", conditions], end];
+}
+
+/** @param {StoredRule} rule */
+export function ruleSentence({ fields, value }) {
+  return fields ? describeRule(fields) : bidi`Invalid: “${value}”`;
 }

@@ -1,45 +1,44 @@
 // Device history, which each device's own board stores: sparklines, a sensor's day or week, and recent changes.
 
-import { bidi, el, errorText, isolate, mutedLine, setAttr, setContent, statusLine, svgEl } from "./dom.js";
+import { announce, bidi, el, elementCache, isolate, mutedLine, serverText, setAttr, statusLine, svgEl, syncChildren } from "./dom.js";
 import { capitalize, formatDay, formatTime, formatTimestamp, withMinus } from "./format.js";
 import { linePlot, scalePoints, valueRange } from "./plot.js";
+import { every, query } from "./queries.js";
+import { scheduleRender } from "./render.js";
 import { apiGet } from "./server.js";
-import { describeCause, isOutdated, model, stateLabel } from "./state.js";
+import { describeCause, isOutdated, stateLabel } from "./state.js";
 
-/** Each sensor's last 24 hours, by device ID. They are fetched once, and the current value comes from the event stream. */
-const sparklinePoints = new Map();
+/** A board records a sensor's value at this interval. */
+const RECORD_INTERVAL_MS = 15 * 60000;
 
-let notifyHistoryLoaded = () => {};
-
-/** Registers the function to call when a sparkline's data has arrived. */
-export function onHistoryLoaded(listener) {
-  notifyHistoryLoaded = listener;
-}
+/** Each sensor's last 24 hours, by device ID. Unlike queries, they outlast the section, because a house may have hundreds. */
+const sparklines = new Map();
 
 const withDates = (points) => points.map(([at, ...values]) => [new Date(at * 1000), ...values]);
 
-async function fetchHistory(device, hours) {
-  const { measured, events } = await apiGet("past", { device: device.id, hours, shown: true });
+async function fetchHistory(device, hours, signal) {
+  const { measured, events } = await apiGet("past", { device: device.id, hours, shown: true }, signal);
   return { measured: withDates(measured), events };
 }
 
 /** Sparklines are fetched one at a time, to limit the load on a small board. */
 let fetchQueue = Promise.resolve();
 
-function lastDay(device) {
-  if (!sparklinePoints.has(device.id)) {
-    sparklinePoints.set(device.id, []);
+/** Fetches a sensor's sparkline if that is due. Returns a number that changes with its points. */
+export function sparklineVersion(device) {
+  if (device.kind !== "sensor") return 0;
+  const entry = sparklines.get(device.id) ?? { points: [], version: 0, dueAtMs: 0 };
+  sparklines.set(device.id, entry);
+  if (Date.now() >= entry.dueAtMs && !isOutdated(device)) {
+    entry.dueAtMs = Date.now() + RECORD_INTERVAL_MS;
     fetchQueue = fetchQueue.then(async () => {
-      const { measured } = await fetchHistory(device, 24).catch(() => ({ measured: [] }));
-      if (!measured.length) return;
-      sparklinePoints.set(device.id, measured);
-      notifyHistoryLoaded();
+      const { measured } = await fetchHistory(device, 24).catch(() => ({ measured: entry.points }));
+      Object.assign(entry, { points: measured, version: entry.version + 1 });
+      scheduleRender();
     });
   }
-  return sparklinePoints.get(device.id);
+  return entry.version;
 }
-
-export const hasSparkline = ({ id }) => Boolean(sparklinePoints.get(id)?.length);
 
 /** Returns the points of the last `hours`, followed by the current value. */
 function recentPoints(device, measured, hours) {
@@ -50,7 +49,7 @@ function recentPoints(device, measured, hours) {
 
 /** The last 24 hours as a small line without axes. */
 export function sparkline(device) {
-  const points = recentPoints(device, lastDay(device), 24);
+  const points = recentPoints(device, sparklines.get(device.id).points, 24);
   if (points.length < 3) return null;
   const [low, high] = valueRange(points);
   // The vertical range is at least 1, so that noise does not look like a large change.
@@ -61,36 +60,47 @@ export function sparkline(device) {
   return svgEl("svg", { class: "spark", viewBox: "-2 -4 246 28", preserveAspectRatio: "none", "aria-hidden": "true" }, svgEl("path", { d: path }), end);
 }
 
+function sensorPlot(device, measured, isWeek) {
+  const points = recentPoints(device, measured, isWeek ? 168 : 24);
+  if (points.length < 2) return mutedLine("No history yet. The board records a value every 15 minutes.");
+  const lowest = points.reduce((best, point) => (point[2] < best[2] ? point : best));
+  const highest = points.reduce((best, point) => (point[3] > best[3] ? point : best));
+  const fact = (name, value, at) => el("div", {}, el("dt", {}, name), el("dd", {}, bidi`${value} ${device.unit}`), el("dd", { class: "muted" }, formatTimestamp(at)));
+  const [low, high] = [lowest[4][1], highest[4][2]].map(withMinus);
+  const label = `${device.name}, last ${isWeek ? "week" : "24 hours"}: lowest ${low}, highest ${high} ${device.unit}`;
+  return el("div", {}, el("dl", { class: "facts" }, fact("Lowest", low, lowest[0]), fact("Highest", high, highest[0])), linePlot(points, device.unit, isWeek, label));
+}
+
 /** A plot of a sensor's last day or week. */
-function sensorHistory(device, measured) {
-  const body = el("div");
-  const render = (isWeek) => {
-    const points = recentPoints(device, measured, isWeek ? 168 : 24);
+function sensorHistory() {
+  let isWeek = false;
+  const rangeButton = (text, value) => {
+    const onclick = () => {
+      isWeek = value;
+      scheduleRender();
+    };
+    return el("button", { onclick }, text);
+  };
+  const [cached, status, day, week] = [elementCache(), statusLine(), rangeButton("Day", false), rangeButton("Week", true)];
+  const choice = el("p", { class: "choice", role: "group", "aria-label": "Time range" }, day, week);
+  const element = el("section");
+  const update = (device) => {
+    const history = query(`readings ${device.id}`, [every(60000), isOutdated(device)], (signal) => fetchHistory(device, 168, signal));
+    const measured = history.data?.measured;
+    announce(status, history.describe("the history"));
     setAttr(day, "aria-pressed", String(!isWeek));
     setAttr(week, "aria-pressed", String(isWeek));
-    if (points.length < 2) return setContent(body, mutedLine("No history yet. The board records a value every 15 minutes."));
-    const lowest = points.reduce((best, point) => (point[2] < best[2] ? point : best));
-    const highest = points.reduce((best, point) => (point[3] > best[3] ? point : best));
-    const fact = (name, value, time) => el("div", {}, el("dt", {}, name), el("dd", {}, bidi`${value} ${device.unit}`), el("dd", { class: "muted" }, time));
-    const [low, high, now] = [lowest[4][1], highest[4][2], device.rounded].map(withMinus);
-    const label = `${device.name}, last ${isWeek ? "week" : "24 hours"}: lowest ${low}, highest ${high}, now ${now} ${device.unit}`;
-    const facts = [fact("Lowest", low, formatTimestamp(lowest[0])), fact("Now", now, isOutdated(device) ? "last known" : formatTime(new Date())), fact("Highest", high, formatTimestamp(highest[0]))];
-    setContent(body, el("dl", { class: "facts" }, facts), linePlot(points, device.unit, isWeek, label));
+    const inputs = [measured?.[measured.length - 1], device.name, device.state, device.unit, isOutdated(device), isWeek, innerWidth];
+    syncChildren(element, status, measured && [choice, cached("plot", inputs, () => sensorPlot(device, measured, isWeek))]);
   };
-  const day = el("button", { onclick: () => render(false) }, "Day");
-  const week = el("button", { onclick: () => render(true) }, "Week");
-  render(false);
-  return [el("p", { class: "choice", role: "group", "aria-label": "Time range" }, day, week), body];
+  return { element, update };
 }
 
 /** A list starts with this many entries, and "Show more" adds as many. */
 const PAGE_SIZE = 30;
 
-/** An open list is reloaded at most this often. */
-const REFRESH_MS = 1000;
-
-/** The board records an unknown condition only after five seconds, so a list is loaded again this long after a change. */
-const SETTLE_MS = 6000;
+/** Some entries, such as an unknown condition, are recorded without a change of the device. */
+const EVENTS_POLL_MS = 3000;
 
 function eventLabel(device, { state, rounded, wanted_by }) {
   if (wanted_by) return "Held off";
@@ -99,8 +109,8 @@ function eventLabel(device, { state, rounded, wanted_by }) {
 }
 
 function eventCause(device, { state, by, cause, detail, wanted_by }) {
-  if (state === "unknown") return el("span", { class: "error" }, isolate(capitalize(by)));
-  return el("span", { class: "muted" }, describeCause(cause, device.board), detail && bidi` (${detail})`, wanted_by && wanted_by !== by && bidi`, although ${wanted_by} wanted on`);
+  if (state === "unknown") return el("span", { class: "error" }, el("bdi", {}, serverText(capitalize(by))));
+  return el("span", { class: "muted" }, describeCause(cause, device.board), detail && bidi` (${el("bdi", {}, serverText(detail))})`, wanted_by && wanted_by !== by && bidi`, although ${wanted_by} wanted on`);
 }
 
 /** The items of a list, newest first, with a heading for each day. */
@@ -117,65 +127,35 @@ function eventItems(device, events) {
   return items;
 }
 
-/** Calls `load` now, and after each change of the device until `element` has left the page. `load` returns false to be retried. */
-async function loadOnChange(element, id, load) {
-  let loaded;
-  let dueAt = 0;
-  do {
-    const { state, since, by, health, progress, control } = model.devices.get(id) || {};
-    const current = JSON.stringify([state, since, by, health, progress, control, model.disconnectedAt]);
-    const hasChanged = current !== loaded;
-    if (hasChanged || Date.now() >= dueAt) {
-      loaded = current;
-      const isLoaded = await load();
-      dueAt = hasChanged || !isLoaded ? Date.now() + SETTLE_MS : Infinity;
-    }
-    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-  } while (element.isConnected);
-}
-
-/** A device's changes, and the rules that were held off. The list stays current. */
-function eventHistory(device) {
-  let events = [];
+/** A device's changes, and the rules that were held off. */
+function eventHistory() {
   let shown = PAGE_SIZE;
-  const render = () => {
-    setContent(list, eventItems(device, events.slice(-shown)));
-    more.hidden = events.length <= shown;
-  };
   const showMore = () => {
     shown += PAGE_SIZE;
-    render();
+    scheduleRender();
   };
-  const message = el("div", {}, statusLine("Loading the history…"));
-  const list = el("ol", { class: "changes" });
-  const more = el("button", { hidden: true, onclick: showMore }, "Show more");
-  const section = el("section", {}, el("h3", {}, "History"), message, list, more);
-
-  loadOnChange(section, device.id, async () => {
-    try {
-      ({ events } = await fetchHistory(device, 168));
-    } catch (error) {
-      setContent(message, loadError(error));
-      return false;
-    }
-    setContent(message, !events.length && mutedLine("No changes recorded yet."));
-    render();
-    return true;
-  });
-  return section;
+  const [cached, status, more] = [elementCache(), statusLine(), el("button", { onclick: showMore }, "Show more")];
+  const heading = el("h3", {}, "History");
+  const element = el("section");
+  const update = (device) => {
+    const history = query(`changes ${device.id}`, [device.state, device.since, device.by, every(EVENTS_POLL_MS)], (signal) => fetchHistory(device, 168, signal));
+    const events = history.data?.events ?? [];
+    announce(status, history.describe("the history") || (!events.length && "No changes recorded yet."));
+    const items = eventItems(device, events.slice(-shown));
+    const list = cached("list", items.map((item) => item.textContent), () => el("ol", { class: "changes" }, items));
+    syncChildren(element, heading, status, list, events.length > shown && more);
+  };
+  return { element, update };
 }
 
-const loadError = (error) => mutedLine("Cannot load the history. ", errorText(error));
-
-/** Returns an element that shows the device's history once it has loaded. */
-export function historyView(device) {
-  const isSetPoint = device.number && !device.number.max_age_ms;
-  if (device.kind !== "sensor" || isSetPoint) return eventHistory(device);
-
-  const section = el("section", {}, statusLine("Loading the history…"));
-  fetchHistory(device, 168).then(
-    ({ measured }) => setContent(section, sensorHistory(device, measured)),
-    (error) => setContent(section, loadError(error)),
-  );
-  return section;
+/** The history in a device's dialog. */
+export function historyView() {
+  const [element, readings, changes] = [el("div", { class: "history" }), sensorHistory(), eventHistory()];
+  const update = (device) => {
+    const isSetPoint = device.number && !device.number.max_age_ms;
+    const view = device.kind !== "sensor" || isSetPoint ? changes : readings;
+    view.update(device);
+    syncChildren(element, view.element);
+  };
+  return { element, update };
 }

@@ -2,15 +2,18 @@
 
 import { canAddBoard, canAdminister, openAddBoard, openAddPhone } from "./access.js";
 import { automationListView } from "./automations.js";
-import { appearance, devicePanel, deviceRow, deviceTile, renderInputs } from "./device.js";
-import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, icon, labelled, mutedLine, openDialog, prose, setContent, showToast, submitForm, syncChildren } from "./dom.js";
+import { sendCommand } from "./commands.js";
+import { appearance, deviceNotice, devicePanel, deviceRow, deviceTile, renderInputs } from "./device.js";
+import { openDialog, showToast } from "./dialogs.js";
+import { announce, bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, icon, labelled, mutedLine, prose, serverText, showError, syncChildren } from "./dom.js";
 import { byText, capitalize, plural } from "./format.js";
+import { actionButton, openForm } from "./forms.js";
 import { historyView } from "./history.js";
 import { describeVirtual, isSetPoint, numbersView, numberTiles } from "./number.js";
 import { overrideView, ruleActionsView } from "./output.js";
 import { deviceProblems } from "./problems.js";
 import { listFilter } from "./search.js";
-import { apiPost, canWriteDevice, postCommand, session, writeKey } from "./server.js";
+import { canWriteDevice, overwriteKey, session } from "./server.js";
 import { allBoards, allDevices, isOffline, model } from "./state.js";
 
 /** With more devices than this, the search field appears, and rooms in which nothing is on or wrong are collapsed. */
@@ -29,68 +32,80 @@ const columnCount = () => (isWideScreen() ? Math.max(1, Math.floor((innerWidth -
 /** Edits a device's label: its name, room and icon, and whether it is a favourite. */
 function openLabelEditor(device) {
   const rooms = [...new Set(allDevices().map(({ room }) => room))].sort();
-  const field = (id, value, list) => el("input", { id, value, list, dir: "auto", autocomplete: "off", maxlength: "80" });
-  const [name, room] = [field("label-name", device.name), field("label-room", device.room, "rooms")];
-  const favourite = el("input", { type: "checkbox", checked: device.favourite });
-  const choices = ICONS_BY_KIND[device.kind].map((value) => el("label", {}, el("input", { type: "radio", name: "picture", value, "aria-label": value, checked: value === device.picture }), icon(value)));
-  const save = async () => {
-    const unlessDefault = (input, fallback) => input.value.trim() !== capitalize(fallback) && input.value.trim();
-    const picture = dialog.querySelector("[name=picture]:checked")?.value;
+  const edited = new Set();
+  const input = (property, attributes) => el("input", { ...attributes, oninput: () => edited.add(property) });
+  const field = (property, list) => input(property, { id: `label-${property}`, list, dir: "auto", autocomplete: "off", maxlength: "80" });
+  const [name, room, favourite] = [field("name"), field("room", "rooms"), input("favourite", { type: "checkbox" })];
+  const pictures = ICONS_BY_KIND[device.kind].map((value) => input("picture", { type: "radio", name: "picture", value, "aria-label": value }));
+  // The fields that the user has not touched follow the model, so that saving does not undo another client's change.
+  const heading = () => {
+    const current = model.devices.get(device.id) ?? device;
+    if (!edited.has("name") && name.value !== current.name) name.value = current.name;
+    if (!edited.has("room") && room.value !== current.room) room.value = current.room;
+    if (!edited.has("favourite")) favourite.checked = current.favourite;
+    if (!edited.has("picture")) for (const choice of pictures) choice.checked = choice.value === current.picture;
+    return { title: "Name and room", subtitle: bidi`${device.id}`, notice: deviceNotice(device.id) };
+  };
+  const submit = async () => {
+    const unlessDefault = ({ value }, fallback) => value.trim() !== capitalize(fallback) && value.trim();
+    const picture = pictures.find(({ checked }) => checked)?.value;
     const label = { name: unlessDefault(name, device.key), room: unlessDefault(room, device.board), picture, favourite: favourite.checked };
     for (const key of Object.keys(label)) if (!label[key]) delete label[key];
-    const key = `devices/${device.id}/label`;
-    const previous = await writeKey(key, Object.keys(label).length ? JSON.stringify(label) : null);
-    dialog.close();
-    showToast(bidi`Saved ${label.name || capitalize(device.key)}`, () => writeKey(key, previous));
+    const isEmpty = !Object.keys(label).length;
+    if (isEmpty && !model.devices.get(device.id)?.label) return;
+    const { undo } = await overwriteKey(`devices/${device.id}/label`, isEmpty ? null : JSON.stringify(label));
+    showToast(bidi`Saved ${label.name || capitalize(device.key)}`, undo);
   };
   const fields = [
     labelled("Name", name),
     labelled("Room", room),
     el("datalist", { id: "rooms" }, rooms.map((value) => el("option", { value }))),
-    choices.length && el("fieldset", { class: "icons" }, el("legend", {}, "Icon"), choices),
+    pictures.length && el("fieldset", { class: "icons" }, el("legend", {}, "Icon"), pictures.map((choice) => el("label", {}, choice, icon(choice.value)))),
     device.kind === "output" && el("label", { class: "check" }, favourite, "Favourite: show first, as a large tile"),
   ];
-  const dialog = openDialog("Name and room", bidi`${device.id}`, submitForm("Save", save, fields));
+  openForm({ heading, fields, action: "Save", submit });
 }
 
-/** Updates the open device dialog. */
-let renderDeviceDialog = () => {};
-
 /** Shows a device's controls, automations and history. */
-function openDeviceDialog(device) {
-  const [cached, control] = [elementCache(), el("div", { hidden: device.kind === "sensor" })];
-  const onclick = () => {
+function openDeviceDialog(id) {
+  let device = model.devices.get(id);
+  if (!device) return;
+  const [cached, control, line] = [elementCache(), el("div"), mutedLine()];
+  const rename = actionButton("Name and room", () => {
     dialog.close();
     openLabelEditor(device);
+  });
+  const views = [numbersView(), overrideView(device), automationListView(), ruleActionsView(device), historyView()];
+  const [numbers, ...others] = views.map(({ element }) => element);
+  const content = el("div", { class: "details" }, numbers, control, others, line, buttonRow(rename));
+  const render = () => {
+    content.hidden = !model.devices.has(id);
+    if (content.hidden) return { title: device.name, subtitle: bidi`${id}`, notice: deviceNotice(id) };
+    device = model.devices.get(id);
+    control.hidden = Boolean(device.number);
+    syncChildren(control, cached("panel", renderInputs(device), () => devicePanel(device)));
+    for (const view of views) view.update(device);
+    announce(line, device.line && (device.virtual ? describeVirtual(device) : bidi`Connected to ${device.line}`));
+    rename.hidden = !canWriteDevice(id, "label");
+    return { title: device.name, subtitle: bidi`${device.room} · ${id}`, notice: deviceNotice(id) };
   };
-  const numbers = numbersView();
-  const automations = automationListView();
-  const override = overrideView(device);
-  const ruleActions = ruleActionsView(device);
-  const footer = [device.line && mutedLine(device.virtual ? describeVirtual(device) : bidi`Connected to ${device.line}`), canWriteDevice(device.id, "label") && buttonRow(el("button", { onclick }, "Name and room"))];
-  const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, numbers.element, control, override.element, automations.element, ruleActions.element, historyView(device)), footer);
-  renderDeviceDialog = () => {
-    const current = model.devices.get(device.id);
-    if (!current || !dialog.isConnected) return;
-    syncChildren(control, cached("panel", renderInputs(current), () => devicePanel(current)));
-    numbers.update(current);
-    automations.update(current);
-    override.update(current);
-    ruleActions.update(current);
-  };
-  renderDeviceDialog();
+  const dialog = openDialog({ content, render });
+}
+
+/** Sends a command that no device's row shows, and puts its error into `message`. */
+async function sendReporting(message, board, key, value) {
+  showError(message, { message: await sendCommand({ id: `${board}/${key}`, board, key }, value) });
 }
 
 /** Buttons that create devices on a board's simulated lines. */
 function simulatorButtons(board) {
   const message = errorLine();
   const button = (text, value, line) => {
-    const onclick = async () => {
+    const onclick = () => {
       const { free } = model.lines.get(board);
-      const response = await postCommand({ board, name: free.includes(line) ? line : free[0], value }).catch((error) => ({ error: error.message }));
-      setContent(message, response.error);
+      sendReporting(message, board, free.includes(line) ? line : free[0], value);
     };
-    return el("button", { "aria-label": `${text} on ${board}`, onclick }, icon("plus"), text);
+    return el("button", { "aria-label": `${text} on ${board}`, "data-acts": true, onclick }, icon("plus"), text);
   };
   return el("div", { class: "more" }, buttonRow(button("Simulated lamp", "on", "GPIO17"), button("Simulated button", "input", "GPIO27")), message);
 }
@@ -98,12 +113,9 @@ function simulatorButtons(board) {
 /** A waiting command that no output shows, with a button to cancel it. */
 function strayCommand({ id, board, name, level, why }) {
   const message = errorLine();
-  const onclick = async () => {
-    const response = await apiPost("device", { board, name, value: "cancel" }).catch((error) => ({ error: error.message }));
-    setContent(message, response.error);
-  };
-  const cancel = el("button", { "aria-label": `Cancel ${level}: ${id}`, hidden: !canWriteDevice(id, "set"), onclick }, "Cancel");
-  return el("div", {}, mutedLine(bidi`The command “${level}” is waiting for ${id}: ${why}`), buttonRow(cancel), message);
+  const onclick = () => sendReporting(message, board, name, "cancel");
+  const cancel = el("button", { "aria-label": `Cancel ${level}: ${id}`, hidden: !canWriteDevice(id, "set"), "data-acts": true, onclick }, "Cancel");
+  return el("div", {}, mutedLine(bidi`The command “${level}” is waiting for ${id}: ${el("bdi", {}, serverText(why))}`), buttonRow(cancel), message);
 }
 
 /** Shown while the cluster has no devices. */
@@ -116,8 +128,8 @@ function gettingStarted() {
       copyBlock("solder put greeting hello"),
       mutedLine(prose("Lamps, buttons and sensors appear here. To add one, see `solder gpio add --help`.")),
     ),
-    canAdminister() && step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", el("button", { onclick: openAddPhone }, icon("phone"), "Show QR code")),
-    allBoards().length < 3 && canAddBoard() && step("Add boards", "With three boards, the cluster keeps working if one fails.", el("button", { onclick: openAddBoard }, icon("plus"), "Add a board")),
+    canAdminister() && step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", actionButton([icon("phone"), "Show QR code"], openAddPhone)),
+    allBoards().length < 3 && canAddBoard() && step("Add boards", "With three boards, the cluster keeps working if one fails.", actionButton([icon("plus"), "Add a board"], openAddBoard)),
   ];
   return el("section", { class: "welcome" }, el("h2", {}, bidi`${session.board} is ready`), el("ol", { class: "steps" }, steps));
 }
@@ -158,7 +170,6 @@ export const homeSection = {
   },
 
   render() {
-    renderDeviceDialog();
     const all = allDevices();
     const offersSimulator = ([board, { free }]) => free.length && canWriteDevice(`${board}/${free[0]}`, "set") && all.filter((device) => device.board === board).length < 2;
     const simulators = [...model.lines].filter(offersSimulator).map(([board]) => board);
@@ -200,7 +211,7 @@ export const homeSection = {
     const offline = devices.filter(({ board }) => isOffline(board)).length;
     element.open = this.filter.isActive() || (this.expanded.get(name) ?? (!collapsesIdle || on + failed + alerts + problems > 0));
     const counts = compact([alerts && plural(alerts, "alert"), failed && `${failed} failed`, problems && plural(problems, "problem"), offline && `${offline} offline`, on && `${on} on`]);
-    summary.lastChild.textContent = counts.join(", ");
+    announce(summary.lastChild, counts.join(", "));
     summary.lastChild.dataset.total = plural(devices.length, "device");
     summary.lastChild.classList.toggle("problem", alerts + failed + problems + offline > 0);
     devices.sort(byText((device) => `${kindOrder(device)}${device.name}`));

@@ -1,31 +1,53 @@
-// The editor for one key: its value, lease and history. A write succeeds only if the key still has the displayed revision.
+// The editor for one key. A write succeeds only if the key still has the revision that is shown.
 
-import { bidi, buttonRow, compact, copyBlock, el, errorLine, isolate, labelled, mutedLine, setContent, showError, showToast, svgEl, textInput } from "./dom.js";
+import { showToast } from "./dialogs.js";
+import { applyEdit, asShown } from "./diff.js";
+import { announce, bidi, buttonRow, compact, copyBlock, el, elementCache } from "./dom.js";
+import { errorLine, errorText, labelled, mutedLine, statusLine } from "./dom.js";
+import { syncChildren, textInput } from "./dom.js";
 import { capitalize, formatTimestamp, plural } from "./format.js";
-import { apiGet, apiPost, canWrite, fromHex, toHex } from "./server.js";
+import { actionButton, button, openForm } from "./forms.js";
+import { KeyHistory, markedValue, withTime } from "./key-history.js";
+import { every, query } from "./queries.js";
+import { scheduleRender } from "./render.js";
+import { apiGet, fromHex, toHex, writeKey } from "./server.js";
+import { model } from "./state.js";
+
+/**
+ * @typedef {object} KeyRecord The server's `key.rs` defines it.
+ * @property {string} key In hexadecimal.
+ * @property {number} revision 0 if the key does not exist.
+ * @property {string} value
+ * @property {boolean} [isGone]
+ * @property {boolean} [canEdit] If not, `value` is only a preview.
+ * @property {boolean} canWrite Whether this browser has the permission.
+ * @property {number} historyBefore
+ * @property {number} version
+ * @property {string} [size]
+ * @property {string} [lease]
+ * @property {Date | null} [writtenAt]
+ */
 
 /** A longer key may not fit in a title or a message on a phone. */
 const KEY_CHARS_MAX = 40;
 
-/** Removes the middle of a long key. The end usually distinguishes it from its neighbours. */
-export function abbreviateKey(text) {
-  const letters = [...text];
-  return letters.length > KEY_CHARS_MAX ? `${letters.slice(0, 20).join("")}…${letters.slice(-19).join("")}` : text;
+/** Renewing a lease does not change its keys, so its remaining time is polled. */
+const LEASE_POLL_MS = 2000;
+
+const ROWS_MAX = 14;
+
+/**
+ * Returns a key's name for a title or a message. A long name loses its middle.
+ * @param {string} key In hexadecimal.
+ */
+export function keyTitle(key) {
+  const letters = [...fromHex(key)];
+  if (letters.length <= KEY_CHARS_MAX) return letters.join("");
+
+  return `${letters.slice(0, 20).join("")}…${letters.slice(-19).join("")}`;
 }
 
-/** Indents JSON, and returns other text unchanged. */
-function prettyPrint(value) {
-  try {
-    const parsed = JSON.parse(value);
-    const withoutSpaces = (text) => text.replace(/\s/g, "");
-    // Parsing can round large numbers.
-    const isLossless = withoutSpaces(JSON.stringify(parsed)) === withoutSpaces(value);
-    return typeof parsed === "object" && parsed && isLossless ? JSON.stringify(parsed, null, 2) : value;
-  } catch {
-    return value;
-  }
-}
-
+/** @param {string} text */
 function isJsonObjectOrArray(text) {
   try {
     const parsed = JSON.parse(text);
@@ -35,137 +57,261 @@ function isJsonObjectOrArray(text) {
   }
 }
 
-/** Empty if the value was written before the board started. */
-const writtenAt = ({ age }) => (age === null ? "" : formatTimestamp(new Date(Date.now() - age * 1000)));
+/** @param {KeyRecord} record */
+function describeKey({ isGone, writtenAt, size, revision, version, canEdit, lease }) {
+  if (isGone) return "This key was deleted";
 
-const isNumeric = (value) => value.trim() !== "" && Number.isFinite(Number(value));
-
-function describeKey(record) {
-  if (record.isGone) return "This key was deleted";
-  const { size, revision, version, canEdit, lease } = record;
-  const time = writtenAt(record);
-  const facts = [time && `written ${time}`, size, `revision ${revision}`, version > 1 && `changed ${plural(version - 1, "time")}`, !canEdit && "preview only: the value is binary or too large", lease];
+  const facts = [
+    writtenAt && `written ${formatTimestamp(writtenAt)}`,
+    size,
+    `revision ${revision}`,
+    version > 1 && `changed ${plural(version - 1, "time")}`,
+    !canEdit && "preview only: the value is binary or too large",
+    lease,
+  ];
   return capitalize(compact(facts).join(" · "));
 }
 
-/** `id` is the key in hexadecimal, and `deleted` is the revision of its deletion. Calls `onSaved` after each write. */
-export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
-  let record = { revision: 0 };
-  let initialText = "";
-  // The next request for history returns the versions before this revision.
-  let before = 0;
-  // The values loaded so far, newest first.
-  let values = [];
-  const keyText = fromHex(id);
-  const name = textInput({ id: "name", value: keyText });
-  const input = el("textarea", { id: "value", dir: "auto", rows: "4", spellcheck: "false", autocapitalize: "none", oninput: clearWarning });
-  const [facts, message] = [mutedLine(), errorLine()];
-  // An unedited value is saved with its original formatting.
-  const editedValue = () => (input.value === initialText ? record.value || "" : input.value);
-  const saveButton = el("button", { class: "main", onclick: save }, "Save");
-  const saveAnywayButton = el("button", { hidden: true, onclick: () => write(editedValue(), "Saved") }, "Save anyway");
-  const deleteButton = el("button", { class: "danger", hidden: isNew, onclick: () => write(null, "Deleted") }, "Delete");
-  const reloadButton = el("button", { hidden: true, onclick: load }, "Load the new value");
-  const olderButton = el("button", { hidden: true, onclick: loadHistory }, "Show more");
-  const [versions, chart] = [el("ol", { class: "versions" }), el("div")];
-
-  function save() {
-    if (!isJsonObjectOrArray(initialText) || isJsonObjectOrArray(input.value)) return write(editedValue(), "Saved");
-    setContent(message, "Not saved: the value is no longer a valid JSON object or array.");
-    saveAnywayButton.hidden = false;
+/**
+ * Says why Undo could not revert a write. Returns null if it could.
+ * @param {KeyRecord} record
+ * @param {string | null} value Null for a deletion.
+ */
+function findLoss({ isGone, canEdit, lease }, value) {
+  if (!isGone && !canEdit) return "The value is binary or too large, so this cannot be undone.";
+  if (lease && value === null) {
+    return "The key has a lease, so a running program may depend on it. This cannot be undone.";
   }
-
-  function clearWarning() {
-    if (!saveAnywayButton.hidden) setContent(message);
-    saveAnywayButton.hidden = true;
-  }
-
-  async function load() {
-    try {
-      record = await apiGet("key", { key: id });
-    } catch (error) {
-      return showError(message, error);
-    }
-    const { isGone, canEdit, value } = record;
-    setContent(message);
-    input.value = isGone ? "" : canEdit ? prettyPrint(value) : value;
-    // A text area changes CRLF to LF, which is not an edit.
-    initialText = input.value;
-    input.rows = Math.min(14, initialText.split("\n").length + 1);
-    input.readOnly = saveButton.hidden = !canWrite(id) || (!isGone && !canEdit);
-    deleteButton.hidden = isGone || !canWrite(id);
-    reloadButton.hidden = saveAnywayButton.hidden = true;
-    setContent(facts, describeKey(record));
-    before = isGone ? deleted : record.revision;
-    values = canEdit ? [value] : [];
-    setContent(versions);
-    if (before) loadHistory();
-  }
-
-  /** Writes a value, or deletes the key if `value` is null. Offers to undo the write if the old state can be restored. */
-  async function write(value, verb) {
-    setContent(message);
-    saveAnywayButton.hidden = true;
-    const key = isNew ? toHex(name.value) : id;
-    const previous = record;
-    try {
-      const { revision } = await apiPost(value === null ? "delete" : "change", { key, revision: previous.revision || 0, value });
-      const revert = () => (previous.revision ? apiPost("change", { key, revision: value === null ? 0 : revision, value: previous.value }) : apiPost("delete", { key, revision }));
-      const canUndo = !previous.revision || (previous.canEdit && !previous.lease);
-      showToast([verb, bidi` ${abbreviateKey(fromHex(key))}`], canUndo && (() => revert().then(onSaved)));
-      onSaved();
-      if (!isNew) load();
-    } catch (error) {
-      showError(message, error);
-      reloadButton.hidden = isNew || error.status !== 400;
-    }
-  }
-
-  async function loadHistory() {
-    try {
-      const response = await apiGet("history", { key: id, before });
-      before = response.before;
-      for (const version of response.versions) {
-        const attributes = { "aria-label": `Restore revision ${version.revision}`, onclick: () => write(version.value, "Restored") };
-        const restoreButton = version.canEdit && canWrite(id) && el("button", attributes, "Restore");
-        versions.append(el("li", {}, el("span", { class: "muted" }, writtenAt(version) || `revision ${version.revision}`), version.isDeleted ? el("span", {}, "Deleted") : el("code", { class: "clamp" }, isolate(version.value)), restoreButton));
-        if (!version.isDeleted) values.push(version.value);
-      }
-      olderButton.hidden = Boolean(response.end);
-      if (response.end) versions.append(el("li", { class: "end" }, response.end));
-      setContent(chart, values.length > 2 && values.every(isNumeric) && stepChart(values.map(Number).reverse()));
-    } catch (error) {
-      showError(message, error);
-    }
-  }
-
-  /** Reloads the key if another client has changed it. Unsaved edits are kept, with a warning. */
-  async function refresh() {
-    if (isNew) return;
-    const current = await apiGet("key", { key: id }).catch(() => record);
-    if ((current.revision || 0) === (record.revision || 0)) return;
-    if (input.value === initialText) return load();
-    setContent(message, "Another client changed this key. Load the new value before you save.");
-    reloadButton.hidden = false;
-  }
-
-  const content = [
-    isNew ? el("div", {}, labelled("Key", name)) : abbreviateKey(keyText) !== keyText && el("details", {}, el("summary", {}, "Show the full key"), copyBlock(keyText)),
-    el("div", {}, labelled("Value", input), facts),
-    message,
-    buttonRow(saveButton, saveAnywayButton, reloadButton, deleteButton),
-    !isNew && el("section", {}, chart, el("h3", {}, "History"), versions, olderButton),
-  ];
-  if (!isNew) load();
-  return { element: el("div", { class: "details" }, content), refresh, id: isNew ? "" : id };
+  return null;
 }
 
-/** Plots a numeric key's values, oldest first. They are evenly spaced, because not all of them have a time. */
-function stepChart(numbers) {
-  const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
-  const y = (value) => (40 - ((value - low) / (high - low || 1)) * 40).toFixed(1);
-  const step = 240 / numbers.length;
-  const path = numbers.map((value, index) => `${index ? "V" : "M0 "}${y(value)}H${((index + 1) * step).toFixed(1)}`);
-  const label = `From ${low} to ${high}, now ${numbers[numbers.length - 1]}`;
-  return svgEl("svg", { class: "spark step-chart", viewBox: "-2 -4 246 48", role: "img", "aria-label": label }, svgEl("path", { d: path.join("") }));
+/** @returns {HTMLTextAreaElement} */
+function valueInput() {
+  const attributes = { dir: "auto", rows: "4", spellcheck: "false", autocapitalize: "none" };
+  return el("textarea", { id: "value", ...attributes });
+}
+
+/** @param {string} prefix The start of the name, in hexadecimal. */
+export function openNewKeyForm(prefix) {
+  const name = textInput({ id: "name", value: fromHex(prefix), required: true });
+  const input = valueInput();
+  // The side panel may have an editor too.
+  input.id = "new-value";
+
+  openForm({
+    heading: () => ({ title: "New key" }),
+    fields: [labelled("Key", name), labelled("Value", input)],
+    action: "Save",
+    async submit() {
+      const key = toHex(name.value);
+      const { undo } = await writeKey({ key, revision: 0, value: "" }, input.value);
+      showToast(bidi`Saved ${keyTitle(key)}`, undo);
+    },
+  });
+}
+
+/** Follows a key in the model. Its text is a *draft* once the user has changed it. */
+export class KeyEditor {
+  /**
+   * @param {string} key In hexadecimal.
+   * @param {() => void} onWritten
+   */
+  constructor(key, onWritten) {
+    this.key = key;
+    this.onWritten = onWritten;
+    /** @type {KeyRecord | undefined} The key as it was last drawn. */
+    this.current = undefined;
+    /** The version from which the text has started. */
+    this.base = { revision: 0, value: "" };
+    this.isSending = false;
+    /** @type {KeyRecord | null} The last record from before this editor's own write. */
+    this.overwritten = null;
+    this.hasBrokenJson = false;
+    /** @type {Error | null} Why the last write has failed. */
+    this.error = null;
+
+    this.cached = elementCache();
+    this.history = new KeyHistory((value) => this.confirmWrite(value, "Restore", "Restored"));
+    this.status = statusLine();
+    this.input = valueInput();
+    this.input.addEventListener("input", () => this.clearErrors());
+    this.facts = mutedLine();
+    this.message = errorLine();
+    this.theirs = el("div");
+    this.buttons = {
+      save: actionButton("Save", () => this.save(), "main"),
+      force: actionButton("Save anyway", () => this.saveAnyway()),
+      discard: button("Discard my changes", () => this.discard()),
+      remove: actionButton("Delete", () => this.confirmWrite(null, "Delete", "Deleted"), "danger"),
+    };
+    this.element = this.createElement();
+  }
+
+  /** @returns {HTMLElement} */
+  createElement() {
+    const name = fromHex(this.key);
+    const summary = el("summary", {}, "Show the full key");
+    const content = [
+      this.status,
+      keyTitle(this.key) !== name && el("details", {}, summary, copyBlock(name)),
+      el("div", {}, labelled("Value", this.input), this.facts),
+      buttonRow(Object.values(this.buttons)),
+      this.message,
+      this.theirs,
+      this.history.element,
+    ];
+    return el("div", { class: "details" }, content);
+  }
+
+  hasDraft() {
+    return this.input.value !== asShown(this.base.value);
+  }
+
+  /** A write lasts until the model has its result. */
+  isWriting() {
+    return this.isSending || this.current === this.overwritten;
+  }
+
+  hasConflict() {
+    const { current, base } = this;
+    return current !== undefined && current.revision !== base.revision && !this.isWriting();
+  }
+
+  queryKey() {
+    const { key } = this;
+    const version = [model.keyChanges, this.current?.lease && every(LEASE_POLL_MS)];
+    return query(`key ${key}`, version, async (signal) => {
+      return withTime({ revision: 0, value: "", ...(await apiGet("key", { key }, signal)) });
+    });
+  }
+
+  render() {
+    const record = this.queryKey();
+    announce(this.status, record.describe("the key"));
+    this.current = record.data;
+    if (this.current) {
+      if (!this.isWriting()) this.follow(this.current);
+      announce(this.facts, describeKey(this.current));
+      this.history.render(this.current);
+    }
+    this.renderControls();
+  }
+
+  /**
+   * Shows the key's value, unless that would lose a draft.
+   * @param {KeyRecord} record
+   */
+  follow({ revision, value, isGone }) {
+    const hadDraft = this.hasDraft();
+    const isSameValue = !isGone && value === this.base.value;
+    if (hadDraft && !isSameValue && this.input.value !== asShown(value)) return;
+
+    if (revision !== this.base.revision) this.clearErrors();
+    this.base = { revision, value };
+    if (!hadDraft && this.hasDraft()) {
+      this.input.value = value;
+      // One long line wraps.
+      this.input.rows = Math.min(ROWS_MAX, value.split("\n").length + 1 + (value.length >> 6));
+    }
+  }
+
+  renderControls() {
+    const { current, buttons } = this;
+    const isEditable = Boolean(current?.canWrite && (current.isGone || current.canEdit));
+    this.input.readOnly = !isEditable && !this.hasDraft();
+    buttons.save.hidden = !isEditable;
+    buttons.force.hidden = !current?.canWrite || !(this.hasBrokenJson || this.hasConflict());
+    buttons.discard.hidden = !this.hasDraft();
+    buttons.remove.hidden = !current?.canWrite || Boolean(current.isGone);
+    announce(this.message, this.describeProblem());
+
+    const hasNewValue = current && !current.isGone && this.hasConflict();
+    syncChildren(this.theirs, hasNewValue && this.newValue(current));
+    this.theirs.hidden = !hasNewValue;
+  }
+
+  /** @param {KeyRecord} record */
+  newValue({ revision, value }) {
+    return this.cached("new value", revision, () => {
+      const { element } = markedValue(value, this.base.value);
+      return el("div", {}, el("h3", {}, "The new value"), element);
+    });
+  }
+
+  describeProblem() {
+    if (this.hasConflict()) {
+      const change = this.current?.isGone ? "was deleted" : "has changed";
+      return `Your text is not saved, and the key ${change} since you began to edit it.`;
+    }
+    if (this.hasBrokenJson) return "Not saved: the value is no longer a JSON object or array.";
+    return this.error && errorText(this.error);
+  }
+
+  clearErrors() {
+    this.hasBrokenJson = false;
+    this.error = null;
+    scheduleRender();
+  }
+
+  discard() {
+    this.input.value = this.base.value;
+    this.clearErrors();
+  }
+
+  save() {
+    if (this.hasConflict()) return this.message.scrollIntoView({ block: "center" });
+
+    const wasJson = isJsonObjectOrArray(this.base.value);
+    this.hasBrokenJson = wasJson && !isJsonObjectOrArray(this.input.value);
+    if (this.hasBrokenJson) scheduleRender();
+    else this.saveAnyway();
+  }
+
+  saveAnyway() {
+    this.confirmWrite(applyEdit(this.base.value, this.input.value), "Save", "Saved");
+  }
+
+  /**
+   * Writes a value, or deletes the key if `value` is null. Asks first if that cannot be undone.
+   * @param {string | null} value
+   * @param {"Save" | "Restore" | "Delete"} action
+   * @param {string} done
+   */
+  confirmWrite(value, action, done) {
+    if (!this.current || this.isWriting()) return;
+
+    const loss = findLoss(this.current, value);
+    const submit = async () => {
+      const { revision, undo } = await this.write(value);
+      if (action === "Save" && value !== null) this.base = { revision, value };
+      showToast(bidi`${done} ${keyTitle(this.key)}`, loss ? undefined : undo);
+      this.onWritten();
+    };
+
+    if (loss) {
+      const title = `${action} ${keyTitle(this.key)}?`;
+      const notice = () => this.current?.isGone && "Meanwhile, this key was deleted.";
+      openForm({ heading: () => ({ title, subtitle: loss, notice: notice() }), action, submit });
+    } else {
+      submit().catch((error) => {
+        this.error = error;
+      });
+    }
+  }
+
+  /** @param {string | null} value */
+  async write(value) {
+    this.clearErrors();
+    this.isSending = true;
+    try {
+      const written = await writeKey(this.current ?? { key: this.key }, value);
+      const record = this.queryKey();
+      record.cancel();
+      this.overwritten = record.data ?? null;
+      return written;
+    } finally {
+      this.isSending = false;
+      scheduleRender();
+    }
+  }
 }

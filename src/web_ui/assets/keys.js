@@ -1,168 +1,310 @@
-// The Keys section: a folder listing and the selected key's editor. On a narrow screen, the editor opens in a dialog.
+// The Keys section: a folder or the results of a search, and the editor of the selected key. On a
+// narrow screen, the editor opens in a dialog.
 
-import { announce, bidi, buttonRow, el, icon, isolate, openDialog, prose, setAttr, setContent, showError, statusLine } from "./dom.js";
+import { openDialog } from "./dialogs.js";
+import { announce, bidi, buttonRow, el, elementCache, icon, isolate, prose } from "./dom.js";
+import { setAttr, statusLine, syncChildren } from "./dom.js";
 import { plural } from "./format.js";
-import { abbreviateKey, keyEditor } from "./key.js";
+import { actionButton, button } from "./forms.js";
+import { KeyEditor, keyTitle, openNewKeyForm } from "./key.js";
+import { query } from "./queries.js";
+import { scheduleRender } from "./render.js";
 import { searchField } from "./search.js";
-import { apiGet, fromHex, session, toHex } from "./server.js";
+import { apiGet, firstWritable } from "./server.js";
+import { model } from "./state.js";
 
-/** A listing with more pages than this is not reloaded after a change. */
-const RELOAD_PAGES_MAX = 5;
+/**
+ * @typedef {object} Entry A key or a folder. The server's `tree.rs` and `deleted.rs` define it.
+ * @property {string} text The name to display.
+ * @property {string} key In hexadecimal.
+ * @property {string} [folder] Replaces `key`.
+ * @property {string} [value]
+ * @property {boolean} [isCut]
+ * @property {boolean} [hasLease]
+ * @property {number} [deleted]
+ *
+ * @typedef {{ entries: Entry[], next: string | null, below: string, searched: number }} Listing
+ */
 
-const hasSidePanel = () => matchMedia("(min-width: 60rem)").matches;
+const MATCHES_PER_PAGE = 50;
 
-/** A link for each folder in `prefix`, which is in hexadecimal. */
+/** A search starts after this pause in typing. */
+const TYPING_PAUSE_MS = 200;
+
+/** A longer name is shortened, and keeps this many letters on each side of a point of interest. */
+const NAME_CHARS_MAX = 100;
+const CONTEXT_CHARS = 12;
+
+/** @type {Map<string, KeyEditor>} The selected editor and those with a draft, by key. */
+const editors = new Map();
+
+window.addEventListener("beforeunload", (event) => {
+  if ([...editors.values()].some((editor) => editor.hasDraft())) event.preventDefault();
+});
+
+/**
+ * @param {"keys" | "find"} path
+ * @param {Record<string, string>} parameters
+ * @param {(entryCount: number, requestCount: number) => boolean} isEnough
+ * @param {AbortSignal} signal
+ */
+async function loadListing(path, parameters, isEnough, signal) {
+  /** @type {Listing} */
+  const listing = { entries: [], next: "", below: "", searched: 0 };
+  for (let count = 0; listing.next !== null && !isEnough(listing.entries.length, count); count++) {
+    const page = await apiGet(path, { ...parameters, from: listing.next }, signal);
+    listing.entries.push(...page.entries);
+    listing.searched += page.searched ?? 0;
+    listing.next = page.next;
+    listing.below = page.below ?? "";
+  }
+  return listing;
+}
+
+/**
+ * Shortens a long name to its start, its end, and the places where it differs from its neighbours.
+ * @param {string} name
+ * @param {string[]} neighbours
+ */
+function shortenName(name, neighbours) {
+  const letters = [...name];
+  if (letters.length <= NAME_CHARS_MAX) return name;
+
+  const differences = neighbours.map((neighbour) => {
+    const others = [...neighbour];
+    return letters.findIndex((letter, index) => letter !== others[index]);
+  });
+  const points = [0, ...differences, letters.length];
+
+  /** @param {number} index */
+  const isKept = (index) => points.some((point) => Math.abs(index - point) <= CONTEXT_CHARS);
+  const kept = letters.map((letter, index) => {
+    if (isKept(index)) return letter;
+    return isKept(index - 1) ? "…" : "";
+  });
+  return kept.join("");
+}
+
+/** @param {string} prefix In hexadecimal. */
 function breadcrumbs(prefix) {
   const links = [el("a", { href: "#keys" }, "All keys")];
-  let end = 0;
-  for (const folder of fromHex(prefix).match(/[^/]*\/|[^/]+$/g) || []) {
-    end += toHex(folder).length;
-    links.push(el("a", { href: `#keys/${prefix.slice(0, end)}`, dir: "auto" }, abbreviateKey(folder)));
+  let path = "";
+  for (const folder of prefix.match(/(..)*?2f|.+/g) ?? []) {
+    path += folder;
+    links.push(el("a", { href: `#keys/${path}`, dir: "auto" }, keyTitle(folder)));
   }
+
   setAttr(links[links.length - 1], "aria-current", "location");
-  return links;
+  return el("nav", { class: "breadcrumbs", "aria-label": "Folder" }, links);
 }
 
-function keyRow({ folder, key, text, value, isCut, hasLease, deleted }) {
-  const name = el("span", { class: "name", dir: "auto" }, abbreviateKey(text) || "(empty)");
-  if (folder) return el("li", {}, el("a", { class: "key", href: `#keys/${folder}`, title: text }, name, el("span", { class: "value" }), icon("next")));
-  const preview = el("span", { class: "value", dir: "auto" }, deleted ? "deleted" : value, isCut && "…");
-  const attributes = { class: "key", "data-id": key, title: text, onclick: () => keysSection.select(key, { deleted }) };
-  return el("li", { "data-deleted": Boolean(deleted) }, el("button", attributes, name, hasLease && el("span", { class: "pill" }, "lease"), preview));
+/** The section for one folder. */
+class KeyBrowser {
+  /** @param {string} prefix In hexadecimal. */
+  constructor(prefix) {
+    this.prefix = prefix;
+    this.search = "";
+    this.pages = 1;
+    this.showsDeleted = false;
+    /** @type {{ editor: KeyEditor, dialog?: HTMLDialogElement } | null} */
+    this.selected = null;
+
+    this.cached = elementCache();
+    this.path = el("div");
+    this.status = statusLine();
+    this.list = el("ul", { class: "tree" });
+    this.title = el("h3", { class: "mono" });
+    this.panel = el("section", { class: "view", hidden: true });
+    this.add = actionButton([icon("plus"), "New"], () => this.openNewKey());
+    this.add.setAttribute("aria-label", "New key");
+    this.more = button("Show more", () => this.change({ pages: this.pages + 1 }));
+    this.deleted = button("", () => this.change({ showsDeleted: !this.showsDeleted }));
+    this.element = this.createElement();
+  }
+
+  createElement() {
+    let timer = 0;
+    const field = searchField("Search all keys", (/** @type {string} */ search) => {
+      clearTimeout(timer);
+      timer = setTimeout(() => this.change({ search, pages: 1 }), TYPING_PAUSE_MS);
+    });
+
+    const bar = el("div", { class: "bar" }, field, this.add);
+    const buttons = buttonRow(this.more, this.deleted);
+    for (const control of [this.add, this.more, this.deleted]) control.hidden = true;
+    const listing = el("div", {}, bar, this.path, this.status, this.list, buttons);
+    return el("div", { class: "split" }, listing, this.panel);
+  }
+
+  /** @param {{ search?: string, pages?: number, showsDeleted?: boolean }} changes */
+  change(changes) {
+    Object.assign(this, changes);
+    scheduleRender();
+  }
+
+  /** Returns the prefix of all keys that are shown. */
+  watchedPrefix() {
+    const key = this.selected?.editor.key ?? this.prefix;
+    return this.search || !key.startsWith(this.prefix) ? "" : this.prefix;
+  }
+
+  queryListing() {
+    const { search, prefix, pages } = this;
+    const version = [model.keyChanges, pages];
+    if (search) {
+      /** @param {number} entryCount */
+      const isEnough = (entryCount) => entryCount >= pages * MATCHES_PER_PAGE;
+      return query(`search ${search}`, version, (signal) => {
+        return loadListing("find", { text: search }, isEnough, signal);
+      });
+    }
+
+    return query(`folder ${prefix}`, version, (signal) => {
+      return loadListing("keys", { below: prefix }, (_, count) => count >= pages, signal);
+    });
+  }
+
+  queryDeleted() {
+    if (!this.showsDeleted || this.search) return null;
+
+    return query(`deleted ${this.prefix}`, model.keyChanges, (signal) => {
+      return /** @type {Promise<Listing>} */ (apiGet("gone", { below: this.prefix }, signal));
+    });
+  }
+
+  render() {
+    const listing = this.queryListing();
+    const deleted = this.queryDeleted();
+    this.renderSelected();
+
+    // For a client that may read only one folder, the listing starts there.
+    const below = listing.data?.below ?? this.prefix;
+    syncChildren(this.path, !this.search && this.cached("path", below, () => breadcrumbs(below)));
+    this.add.hidden = firstWritable(this.prefix) === null;
+    this.more.hidden = !listing.data?.next;
+    this.deleted.hidden = Boolean(this.search);
+    announce(this.deleted, this.showsDeleted ? "Hide deleted keys" : "Show deleted keys");
+
+    const hasNoDeleted = deleted?.data?.entries.length === 0;
+    announce(
+      this.status,
+      listing.describe(this.search ? "the results" : "the keys") ||
+        deleted?.describe("the deleted keys") ||
+        (hasNoDeleted && "The history has no deleted keys.") ||
+        (listing.data && this.describeSearch(listing.data)),
+    );
+
+    const entries = [listing, deleted].flatMap((result) => result?.data?.entries ?? []);
+    const rows = entries.map((entry, index) => {
+      const neighbours = [entries[index - 1], entries[index + 1]].map((it) => it?.text ?? "");
+      return this.row(entry, shortenName(entry.text, neighbours));
+    });
+    const isEmpty = listing.data && !rows.length && !this.search;
+    syncChildren(this.list, isEmpty ? this.emptyRow() : rows);
+  }
+
+  /** @param {Listing} listing */
+  describeSearch({ entries, searched, next }) {
+    if (!this.search) return "";
+    if (!entries.length) return bidi`No keys match “${this.search}”.`;
+    return `Found ${entries.length} of ${plural(searched, "key")}${next ? " so far" : ""}`;
+  }
+
+  emptyRow() {
+    const advice = " Choose New, or run `solder put greeting hello` on a board.";
+    const text = `No keys here yet.${this.add.hidden ? "" : advice}`;
+    return this.cached("empty", text, () => el("li", { class: "empty" }, prose(text)));
+  }
+
+  /**
+   * A row is updated in place, because values change often.
+   * @param {Entry} entry
+   * @param {string} name
+   */
+  row({ folder, key, text, value = "", isCut, hasLease, deleted }, name) {
+    const row = this.cached(`${folder} ${key} ${Boolean(deleted)}`, name, () => {
+      const parts = [
+        el("span", { class: "name", dir: "auto" }, name),
+        el("span", { class: "pill", hidden: true }),
+        el("span", { class: "value", dir: "auto" }),
+      ];
+      const attributes = { class: "key", "data-id": folder ?? key, title: text };
+      const control = folder
+        ? el("a", { ...attributes, href: `#keys/${folder}` }, parts, icon("next"))
+        : el("button", { ...attributes, onclick: () => this.select(key) }, parts);
+      return el("li", { "data-deleted": Boolean(deleted) }, control);
+    });
+    if (folder) return row;
+
+    const [, pill, preview] = row.firstChild.children;
+    const hasDraft = editors.get(key)?.hasDraft();
+    pill.hidden = !hasDraft && !hasLease;
+    announce(pill, !pill.hidden && (hasDraft ? "unsaved" : "lease"));
+    announce(preview, [deleted ? "deleted" : value, isCut && "…"]);
+    setAttr(row.firstChild, "aria-current", this.selected?.editor.key === key && "true");
+    return row;
+  }
+
+  renderSelected() {
+    if (this.selected?.dialog?.open === false) this.selected = null;
+
+    const editor = this.selected && !this.selected.dialog && this.selected.editor;
+    this.panel.hidden = !editor;
+    syncChildren(this.panel, editor && [this.title, editor.element]);
+    if (editor) {
+      announce(this.title, isolate(keyTitle(editor.key)));
+      editor.render();
+    }
+  }
+
+  /** @param {string} key */
+  select(key) {
+    if (this.selected?.editor.key === key && !this.selected.dialog) return;
+
+    for (const [other, editor] of editors) {
+      if (!editor.hasDraft()) editors.delete(other);
+    }
+    const editor = editors.get(key) ?? new KeyEditor(key, () => keysSection.close());
+    editors.set(key, editor);
+
+    const hasSidePanel = matchMedia("(min-width: 60rem)").matches;
+    this.selected = { editor, dialog: hasSidePanel ? undefined : openEditorDialog(editor) };
+    this.panel.scrollTop = 0;
+    scheduleRender();
+  }
+
+  openNewKey() {
+    const folder = this.queryListing().data?.below || this.prefix;
+    openNewKeyForm(firstWritable(folder) ?? firstWritable(this.prefix) ?? "");
+  }
 }
+
+/** @param {KeyEditor} editor */
+function openEditorDialog(editor) {
+  return openDialog({
+    content: editor.element,
+    hasDraft: () => editor.hasDraft(),
+    render() {
+      editor.render();
+      return { title: keyTitle(editor.key) };
+    },
+  });
+}
+
+let browser = new KeyBrowser("");
 
 export const keysSection = {
   title: "Keys",
 
+  /** @param {string} prefix */
   open(prefix) {
-    // Each new listing or search increments `generation`, so that late responses to earlier requests are ignored.
-    Object.assign(this, { prefix, pages: 1, next: null, editor: null, generation: 0 });
-    this.path = el("nav", { class: "breadcrumbs", "aria-label": "Folder" }, breadcrumbs(prefix));
-    this.list = el("ul", { class: "tree" });
-    this.status = statusLine();
-    this.moreButton = el("button", { hidden: true, onclick: () => this.loadMore() }, "Show more");
-    this.deletedButton = el("button", { onclick: () => this.loadDeleted() }, "Show deleted keys");
-    this.field = searchField("Search all keys", (text) => this.search(text));
-    this.panel = el("section", { class: "view", hidden: true });
-    const addButton = session.limits.writable?.length !== 0 && el("button", { "aria-label": "New key", onclick: () => this.select(this.prefix, { isNew: true }) }, icon("plus"), "New");
-    const listing = el("div", {}, el("div", { class: "bar" }, this.field, addButton), this.path, this.status, this.list, buttonRow(this.moreButton, this.deletedButton));
-    this.reload();
-    return [el("h2", { class: "hidden" }, "Keys"), el("div", { class: "split" }, listing, this.panel)];
+    browser = new KeyBrowser(prefix);
+    return [el("h2", { class: "hidden" }, "Keys"), browser.element];
   },
 
-  render() {},
+  render: () => browser.render(),
+  watchedPrefix: () => browser.watchedPrefix(),
 
-  /** Handles a change to a key under the displayed prefix. */
-  onKeysChanged() {
-    if (!this.field.value && this.pages <= RELOAD_PAGES_MAX) this.reload();
-    if (this.editor?.element.isConnected) this.editor.refresh();
-  },
-
-  select(id, options) {
-    this.editor = keyEditor(id, options, () => {
-      this.dialog?.close();
-      this.reload();
-    });
-    const title = options.isNew ? "New key" : abbreviateKey(fromHex(id)) || "(empty)";
-    this.panel.hidden = options.isNew || !hasSidePanel();
-    this.dialog = this.panel.hidden ? openDialog(title, "", this.editor.element) : null;
-    if (!this.dialog) setContent(this.panel, el("h3", { class: "mono" }, isolate(title)), this.editor.element);
-    this.markSelected();
-  },
-
-  markSelected() {
-    const id = !this.panel.hidden && this.editor.id;
-    for (const button of this.list.querySelectorAll("button.key")) setAttr(button, "aria-current", button.dataset.id === id && "true");
-  },
-
-  /** Reloads all displayed pages. */
-  async reload() {
-    const generation = ++this.generation;
-    const all = [];
-    try {
-      let from = "";
-      for (let page = 0; page < this.pages && from !== null; page++) {
-        const response = await apiGet("keys", { below: this.prefix, from });
-        if (generation !== this.generation) return;
-        // For an access token that is limited to a prefix, the listing starts at that prefix.
-        if (response.below !== this.prefix) setContent(this.path, breadcrumbs(response.below));
-        all.push(...response.entries);
-        from = response.next;
-      }
-      this.next = from;
-    } catch (error) {
-      if (generation === this.generation) showError(this.status, error);
-      return;
-    }
-    announce(this.status, "");
-    this.moreButton.hidden = this.next === null;
-    const focused = this.list.contains(document.activeElement) && document.activeElement.dataset.id;
-    setContent(this.list, all.length ? all.map(keyRow) : el("li", { class: "empty" }, prose("No keys here yet. Choose New, or run `solder put greeting hello` on a board.")));
-    if (focused) this.list.querySelector(`[data-id="${focused}"]`)?.focus({ preventScroll: true });
-    this.markSelected();
-  },
-
-  /** Appends the deleted keys that are still in the history. */
-  async loadDeleted() {
-    const generation = ++this.generation;
-    announce(this.status, "Loading the history…");
-    try {
-      const { entries } = await apiGet("gone", { below: this.prefix });
-      if (generation !== this.generation) return;
-      announce(this.status, entries.length ? "" : "The history has no deleted keys.");
-      this.list.querySelectorAll("[data-deleted]").forEach((element) => element.remove());
-      this.list.append(...entries.map(keyRow));
-    } catch (error) {
-      showError(this.status, error);
-    }
-  },
-
-  /** Appends the next page of the folder or of the search results. */
-  async loadMore() {
-    if (this.field.value) return this.continueSearch(this.field.value, ++this.generation);
-    this.pages++;
-    try {
-      const response = await apiGet("keys", { below: this.prefix, from: this.next });
-      this.next = response.next;
-      this.moreButton.hidden = this.next === null;
-      this.list.append(...response.entries.map(keyRow));
-    } catch (error) {
-      showError(this.status, error);
-    }
-  },
-
-  search(text) {
-    const generation = ++this.generation;
-    this.path.hidden = this.deletedButton.hidden = Boolean(text);
-    this.pages = 1;
-    if (!text) return this.reload();
-    // Wait for a pause in typing.
-    setTimeout(() => {
-      if (generation !== this.generation) return;
-      Object.assign(this, { next: "", searched: 0, found: 0 });
-      setContent(this.list);
-      this.continueSearch(text, generation);
-    }, 200);
-  },
-
-  /** Searches until it has found another page of results or has scanned all keys. */
-  async continueSearch(text, generation) {
-    const limit = this.found + 50;
-    this.moreButton.hidden = true;
-    try {
-      while (this.next !== null && this.found < limit) {
-        const response = await apiGet("find", { text, from: this.next });
-        if (generation !== this.generation) return;
-        this.next = response.next;
-        this.searched += response.searched;
-        this.found += response.entries.length;
-        this.list.append(...response.entries.map(keyRow));
-        const progress = `Found ${this.found} of ${plural(this.searched, "key")}${this.next === null ? "" : " so far"}`;
-        announce(this.status, this.next === null && !this.found ? bidi`No keys match “${text}”.` : progress);
-      }
-      this.moreButton.hidden = this.next === null;
-    } catch (error) {
-      showError(this.status, error);
-    }
-  },
+  /** Closes the editor's dialog, if any. Its draft stays in `editors`. */
+  close: () => browser.selected?.dialog?.close(),
 };

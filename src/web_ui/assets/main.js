@@ -2,17 +2,19 @@
 
 import { boardsSection } from "./boards.js";
 import { conditionAdvice } from "./conditions.js";
-import { onCommandChange } from "./device.js";
+import { closeDialogs, dismissToast, renderDialogs, topLayer } from "./dialogs.js";
 import { bidi, buttonRow, el, errorText, icon, isolate, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, submitForm, textInput } from "./dom.js";
 import { failoverTargets, findReachableTarget, refreshFailoverTargets } from "./failover.js";
 import { formatTime } from "./format.js";
-import { onHistoryLoaded } from "./history.js";
 import { homeSection } from "./home.js";
 import { keysSection } from "./keys.js";
 import { statusParts } from "./problems.js";
-import { apiPost, session, subscribe, unsubscribe } from "./server.js";
+import { dropUnusedQueries } from "./queries.js";
+import { onRender, scheduleRender } from "./render.js";
+import { apiPost, session } from "./server.js";
 import { servicesSection } from "./services.js";
-import { allBoards, applyEvent, findCondition, model } from "./state.js";
+import { allBoards, findCondition, model } from "./state.js";
+import { subscribe, unsubscribe } from "./stream.js";
 
 const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
 
@@ -24,9 +26,9 @@ const statusElement = document.getElementById("status");
 const noticeElement = document.getElementById("notice");
 let currentSection = homeSection;
 
-/** Nothing is rendered before the initial state has arrived, so that an empty state does not flash. */
+/** No section is rendered before the initial state has arrived, so that an empty state or that of another login does not flash. */
 let isLoaded = false;
-let lastUpdate = new Date();
+let isSignedOut = false;
 
 /** Another board that responds while this board is unreachable. */
 let reachableTarget = null;
@@ -35,7 +37,7 @@ let reachableTarget = null;
 let rejectedLogin = null;
 
 /** Whether this browser's permissions let a section show anything. Every client may see the boards. */
-const isAllowed = (name) => (name === "home" ? !model.denied.devices : session.allowed?.[name] !== false);
+const isAllowed = (name) => (name === "home" ? !model.denied.devices : session.allowed[name] !== false);
 
 /**
  * Splits `#keys/6c616d70` into the section and its argument. Unknown sections, such as the former `#devices`, and forbidden sections lead to
@@ -51,7 +53,8 @@ const errorNotice = (title, text, more) => el("section", { class: "notice bad", 
 
 function disconnectedNotice() {
   const title = bidi`${session.board || "The board"} is unreachable`;
-  const text = `Showing data from ${formatTime(model.disconnectedAt)}. Reconnecting…`;
+  const text = `${isLoaded ? `Showing data from ${formatTime(model.outdatedSince)}. ` : ""}Reconnecting…`;
+  if (model.streamError) return errorNotice(bidi`${session.board} cannot send updates`, errorText({ message: model.streamError }), el("p", {}, text));
   if (reachableTarget) {
     const link = el("a", { class: "failover", href: reachableTarget.url }, el("span", {}, title), el("strong", {}, bidi`Continue on ${reachableTarget.board}`), icon("next"));
     return el("section", { class: "notice", role: "alert" }, link, mutedLine(text));
@@ -63,7 +66,8 @@ function disconnectedNotice() {
 
 /** A prominent notice for a problem that affects the whole cluster, or null. */
 function clusterNotice() {
-  if (model.disconnectedAt) return disconnectedNotice();
+  if (model.isUnreachable) return disconnectedNotice();
+  if (model.outdatedSince) return null;
   const { text, quorum } = model.status.headline;
   if (!quorum.missing) return null;
   const replaced = findCondition("cluster-replaced");
@@ -78,8 +82,9 @@ let renderedStatus = "";
 function renderStatus() {
   const notice = clusterNotice();
   // A notice replaces the status line.
-  const links = notice ? [] : statusParts().map(([state, text, name]) => el("a", { href: `#${name}`, "data-state": state }, icon(state), el("span", {}, text)));
-  const identity = el("span", { class: "identity" }, el("span", {}, isolate(session.board), session.limits.access && bidi`, as ${session.limits.access}`));
+  const parts = model.outdatedSince ? [["info", isLoaded ? `Updating… Showing data from ${formatTime(model.outdatedSince)}` : "Connecting…", "boards"]] : statusParts();
+  const links = notice ? [] : parts.map(([state, text, name]) => el("a", { href: `#${name}`, "data-state": state }, icon(state), el("span", {}, text)));
+  const identity = isLoaded && el("span", { class: "identity" }, el("span", {}, isolate(session.board), session.limits.access && bidi`, as ${session.limits.access}`));
   const partial = !notice && model.status.isPartial && el("span", { class: "partial" }, "Limited access: other devices and services are not checked");
   const text = plainText(notice, links, partial, identity);
   // Screen readers announce every update, so skip those that change nothing.
@@ -89,75 +94,80 @@ function renderStatus() {
   setContent(statusElement, links, partial, identity);
 }
 
-/** Renders all changes. If the focused element was rebuilt, its replacement gets the focus. */
+/** The `data-id` of the element that last had the focus. */
+let focusedId;
+
+/** Draws the status, the current section and all dialogs from the model. */
 function renderAll() {
-  if (!isLoaded) return;
-  for (const link of document.querySelectorAll("body > nav a")) link.hidden = !isAllowed(link.hash.slice(1));
-  // The permissions arrive only after the first section has opened.
-  if (SECTIONS[parseRoute()[0]] !== currentSection) return showSection();
-  const focused = document.activeElement?.dataset.id;
+  if (isSignedOut) return;
+  isLoaded ||= !model.outdatedSince;
+  if (!model.isUnreachable) reachableTarget = null;
+  if (document.activeElement !== document.body) focusedId = document.activeElement?.dataset.id;
+  document.body.classList.toggle("outdated", Boolean(model.outdatedSince));
   renderStatus();
-  currentSection.render();
-  if (!focused || document.activeElement !== document.body) return;
-  const find = (id) => mainElement.querySelector(`[data-id="${CSS.escape(id)}"]`);
-  (find(focused) || find(`${focused} details`))?.focus({ preventScroll: true });
+  if (isLoaded) {
+    for (const link of document.querySelectorAll("body > nav a")) link.hidden = !isAllowed(link.hash.slice(1));
+    // The permissions arrive only after the first section has opened.
+    if (SECTIONS[parseRoute()[0]] !== currentSection) return showSection();
+    currentSection.render();
+    renderDialogs();
+    if (!model.outdatedSince && session.limits.access) refreshFailoverTargets(allBoards());
+  }
+  dropUnusedQueries();
+  for (const control of document.querySelectorAll("[data-acts]")) control.disabled = Boolean(model.outdatedSince);
+  restoreFocus();
+  const keys = currentSection.watchedPrefix?.();
+  subscribe({ show: "boards,devices,services", ...(keys !== undefined && { keys }) }, handleStreamChange);
 }
 
-let isRenderScheduled = false;
-
-/** Batches all changes within one animation frame. */
-function scheduleRender() {
-  if (isRenderScheduled) return;
-  isRenderScheduled = true;
-  requestAnimationFrame(() => {
-    isRenderScheduled = false;
-    renderAll();
-  });
+/** An element loses the focus when it is rebuilt or disabled. Its replacement gets the focus. */
+function restoreFocus() {
+  if (!focusedId || document.activeElement !== document.body) return;
+  const find = (id) => topLayer().querySelector(`[data-id="${CSS.escape(id)}"]`);
+  (find(focusedId) || find(`${focusedId} details`))?.focus({ preventScroll: true });
 }
 
 function showSection() {
   const [name, argument] = parseRoute();
+  currentSection.close?.();
+  closeDialogs({ keepsDrafts: true });
   currentSection = SECTIONS[name];
+  focusedId = undefined;
+  isSignedOut = false;
   document.body.classList.remove("signed-out");
   for (const link of document.querySelectorAll("nav a")) setAttr(link, "aria-current", link.hash === `#${name}` && "page");
   document.title = `${currentSection.title} – Solder`;
   mainElement.className = name;
   setContent(mainElement, currentSection.open(argument));
   renderAll();
-  subscribe({ show: "boards,devices,services", ...(name === "keys" && { keys: argument }) }, handleEvent);
 }
 
-function handleEvent(name, data) {
-  if (name === "unauthorized") return rejectedLogin ? showSignIn(rejectedLogin.error) : showSignIn(data, "muted");
+async function handleStreamChange(name) {
+  if (name === "unauthorized") return showSignIn(rejectedLogin?.error);
   if (name === "hello" && rejectedLogin) {
     const { access, error } = rejectedLogin;
     rejectedLogin = null;
-    if (session.limits.access !== access) {
-      unsubscribe();
-      return showSignIn(error);
-    }
+    if (session.limits.access !== access) showSignIn(error);
   }
-  if (name === "disconnected") {
-    model.disconnectedAt ||= lastUpdate;
-    if (!reachableTarget) {
-      findReachableTarget().then((target) => {
-        reachableTarget = model.disconnectedAt && target;
-        scheduleRender();
-      });
-    }
-    return scheduleRender();
+  if (name === "unreachable" && !reachableTarget) {
+    reachableTarget = await findReachableTarget();
+    scheduleRender();
   }
-  [lastUpdate, model.disconnectedAt, reachableTarget] = [new Date(), null, null];
-  if (name === "keys") currentSection.onKeysChanged?.();
-  // `boards` is the last event of the initial state.
-  isLoaded ||= name === "boards";
-  applyEvent(name, data);
-  if (isLoaded && session.limits.access) refreshFailoverTargets(allBoards()).then(scheduleRender);
-  scheduleRender();
 }
 
-/** Asks for a login code, or for a user's name and password. `error` is the reason. */
-function showSignIn(error, className = "error") {
+/** Forgets everything that belongs to the current login. */
+function signOut() {
+  unsubscribe();
+  [isSignedOut, isLoaded, renderedStatus] = [true, false, ""];
+  model.queries.clear();
+  closeDialogs({ keepsDrafts: false });
+  dismissToast();
+}
+
+/** Asks for a login code, or for a user's name and password. `error` is why the last attempt has failed, if any. */
+function showSignIn(error) {
+  signOut();
+  document.body.classList.remove("outdated");
   document.body.classList.add("signed-out");
   setContent(noticeElement);
   const code = textInput({ id: "code", required: true });
@@ -168,8 +178,9 @@ function showSignIn(error, className = "error") {
   const content = [
     el("img", { src: "/page/icon.svg", alt: "", width: "44", height: "44" }),
     el("h2", {}, "Connect this browser"),
-    el("p", { class: className, role: "alert" }, errorText(error)),
-    el("p", {}, prose("Run `solder access new phone` on a board, or open Boards on a connected phone. Then scan the QR code.")),
+    el("p", { class: error ? "error" : "muted", role: "alert" }, error ? errorText(error) : "This browser is not signed in, or its access has expired or was revoked."),
+    // A complete command would give a guest other permissions than before.
+    !error && el("p", {}, prose("Scan a QR code from the cluster’s owner. The owner creates it under Boards on a connected phone, or with `solder access new` on a board.")),
     codeForm,
     el("details", {}, el("summary", {}, "Sign in with a name and password"), userForm),
   ];
@@ -186,7 +197,7 @@ async function signIn(credentials) {
     rejectedLogin = { access: credentials.code.replace(/\.[^.]*$/, ""), error };
   }
   // An open stream would keep the previous login.
-  unsubscribe();
+  signOut();
   showSection();
 }
 
@@ -202,6 +213,7 @@ async function requestWakeLock() {
 function handleRoute() {
   const code = LOGIN_CODE.exec(location.hash);
   if (!code) return showSection();
+  signOut();
   // Keep the code out of the browser's history and address bar.
   history.replaceState(null, "", "/");
   signIn({ code: code[1] });
@@ -221,7 +233,6 @@ document.querySelector(".skip").addEventListener("click", (event) => {
 // On iOS, a tap on a non-interactive element sends `pointerup` but no `click`.
 for (const name of ["visibilitychange", "pointerup", "click"]) document.addEventListener(name, requestWakeLock);
 
-onCommandChange(scheduleRender);
-onHistoryLoaded(scheduleRender);
+onRender(renderAll);
 requestWakeLock();
 handleRoute();

@@ -1,19 +1,16 @@
 // Controls for virtual numbers: a stepper for a set point, and a field that sets a reading.
 
+import { commandError, isBusy, pendingValue, sendCommand, toNumber } from "./commands.js";
 import { appearance, canSwitch, maySwitch } from "./device.js";
 import { announce, el, errorLine, errorText, icon, isolate } from "./dom.js";
 import { setAttr, syncChildren, textInput } from "./dom.js";
 import { button } from "./forms.js";
 import { describeMeasured } from "./readings.js";
 import { ruleInputs } from "./rules.js";
-import { postCommand } from "./server.js";
 import { isOutdated } from "./state.js";
 
 /** @import { View } from "./output.js" */
 /** @import { Device } from "./priorities.js" */
-
-/** A board reports a value after it confirms the command. The field waits this long for that. */
-const REPORT_TIMEOUT_MS = 3000;
 
 /** Hides the rounding errors of steps such as 0.1. */
 const DECIMALS_MAX = 9;
@@ -23,64 +20,12 @@ export function isSetPoint({ number }) {
   return number !== undefined && number.max_age_ms === undefined;
 }
 
-/** Sends the values for one number, one at a time. Only the newest value waits for its turn. */
-class ValueSender {
-  /** @param {() => void} onChange */
-  constructor(onChange) {
-    this.onChange = onChange;
-    /** @type {string | null} The user's newest value, until it is reported or has failed. */
-    this.pending = null;
-    this.isSending = false;
-    this.error = "";
-    this.timer = 0;
-  }
-
-  /**
-   * @param {Device} device
-   * @param {string} text
-   */
-  async send({ id, board, key }, text) {
-    clearTimeout(this.timer);
-    const wasSending = this.isSending;
-    this.pending = text;
-    this.error = "";
-    this.isSending = true;
-    this.onChange();
-    if (wasSending) return;
-
-    let value;
-    let response;
-    do {
-      value = this.pending;
-      const request = postCommand({ board, name: key, value });
-      response = await request.catch((error) => ({ error: error.message }));
-    } while (value !== this.pending);
-
-    this.isSending = false;
-    this.error = response.error?.replace(`${id}: `, "") ?? "";
-    if (this.error) this.pending = null;
-    else this.timer = setTimeout(() => this.stopWaiting(), REPORT_TIMEOUT_MS);
-    this.onChange();
-  }
-
-  stopWaiting() {
-    this.pending = null;
-    this.onChange();
-  }
-
-  /**
-   * Returns the exact value, which is empty if the number is unknown.
-   * @param {Device} device
-   */
-  currentText({ state, isKnown }) {
-    if (!this.isSending && toNumber(this.pending ?? "") === toNumber(state)) this.pending = null;
-    return this.pending ?? (isKnown ? state : "");
-  }
-}
-
-/** @param {string} text */
-function toNumber(text) {
-  return parseFloat(text.replace(",", "."));
+/**
+ * Returns the exact value, which is empty if the number is unknown.
+ * @param {Device} device
+ */
+function exactText(device) {
+  return pendingValue(device) ?? (device.isKnown ? device.state : "");
 }
 
 /** @param {Device} device */
@@ -96,11 +41,10 @@ function describeNumber(device) {
 class NumberTile {
   /**
    * @param {Device} device
-   * @param {(device: Device) => void} [openDetails]
+   * @param {(id: string) => void} [openDetails]
    */
   constructor(device, openDetails) {
     this.device = device;
-    this.sender = new ValueSender(() => this.update(this.device));
     this.isTyping = false;
 
     this.input = this.createInput();
@@ -119,7 +63,7 @@ class NumberTile {
     if (openDetails) {
       caption.dataset.id = `${device.id} details`;
       caption.setAttribute("aria-haspopup", "dialog");
-      caption.addEventListener("click", () => openDetails(this.device));
+      caption.addEventListener("click", () => openDetails(device.id));
     }
 
     // The focus stays on a step button, so a screen reader would not read the new value.
@@ -149,7 +93,7 @@ class NumberTile {
   /** @param {Device} device */
   update(device) {
     this.device = device;
-    const exact = this.sender.currentText(device);
+    const exact = exactText(device);
     const text = exact === device.state ? device.rounded : exact;
     if (!this.isTyping && this.input.value !== text) this.replaceText(text);
 
@@ -157,14 +101,14 @@ class NumberTile {
     announce(this.unit, device.unit);
     announce(this.measured, isSetPoint(device) && describeMeasured(device));
     announce(this.status, isolate(describeNumber(device)));
-    announce(this.error, errorText({ message: this.sender.error }));
+    announce(this.error, errorText({ message: commandError(device) }));
     setAttr(this.element, "data-appearance", appearance(device));
 
     const label = `${device.name}, ${device.room}`;
     setAttr(this.input, "aria-label", device.unit ? `${label} (${device.unit})` : label);
     setAttr(this.lower, "aria-label", `Lower: ${label}`);
     setAttr(this.raise, "aria-label", `Raise: ${label}`);
-    setAttr(this.input, "aria-busy", this.sender.isSending && "true");
+    setAttr(this.input, "aria-busy", isBusy(device) && "true");
     // The numeric keyboard of iOS has no minus sign.
     setAttr(this.input, "inputmode", (device.number?.min ?? 0) >= 0 && "decimal");
 
@@ -190,7 +134,7 @@ class NumberTile {
 
   /** The field shows a rounded value, which must never replace the exact one. */
   enteredText() {
-    return this.isTyping ? this.input.value.trim() : this.sender.currentText(this.device);
+    return this.isTyping ? this.input.value.trim() : exactText(this.device);
   }
 
   /** @param {1 | -1} direction */
@@ -209,7 +153,7 @@ class NumberTile {
   }
 
   submit(text = this.enteredText()) {
-    if (text && !this.controls.disabled) this.sender.send(this.device, text);
+    if (text && !this.controls.disabled) sendCommand(this.device, text);
     this.revert();
   }
 
@@ -222,7 +166,7 @@ class NumberTile {
 
 /**
  * Returns a function that renders a virtual number, always into the same element.
- * @param {(device: Device) => void} [openDetails]
+ * @param {(id: string) => void} [openDetails]
  * @returns {(device: Device) => HTMLElement}
  */
 export function numberTiles(openDetails) {

@@ -1,15 +1,16 @@
 // The controls in an output's dialog: lasting overrides, the timer, and the buttons that add rules.
 
 import { confirmModeRemoval, describeCombine } from "./combine.js";
-import { canSwitch, sendCommand } from "./device.js";
+import { sendCommand } from "./commands.js";
+import { canSwitch, deviceNotice } from "./device.js";
 import { announce, buttonRow, el, elementCache, labelled, mutedLine } from "./dom.js";
 import { setAttr, syncChildren } from "./dom.js";
-import { button, openForm, selectInput } from "./forms.js";
+import { actionButton, button, openForm, selectInput } from "./forms.js";
 import { findOpinion, priorityView } from "./priorities.js";
 import { hasValueRule } from "./readings.js";
 import { NEW_LIMIT, NEW_RULE, openRuleEditor } from "./rule-editor.js";
 import { canEdit } from "./rules.js";
-import { canWriteDevice, postCommand } from "./server.js";
+import { canWriteDevice } from "./server.js";
 import { isAlerting, isOutdated } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
@@ -41,14 +42,17 @@ function openTimerForm(device) {
   ]);
 
   openForm({
-    title: "Start a timer",
-    subtitle: "The timer starts now, and the next command ends it.",
+    heading: () => ({
+      title: "Start a timer",
+      subtitle: "The timer starts now, and the next command ends it.",
+      notice: deviceNotice(device.id),
+    }),
     fields: [labelled("Switch", level), labelled("For", count), labelled("Unit", unit)],
     action: "Start",
     async submit() {
       const value = `${level.value} for ${count.valueAsNumber}${unit.value}`;
-      const response = await postCommand({ board: device.board, name: device.key, value });
-      if (response.error) throw new Error(response.error.replace(`${device.id}: `, ""));
+      const error = await sendCommand(device, value);
+      if (error) throw new Error(error);
     },
   });
 }
@@ -74,9 +78,9 @@ function describeKeep({ alert, momentary }) {
  * @returns {View}
  */
 export function overrideView(device) {
-  const on = button("Keep on", () => sendCommand(device, "on keep"));
-  const off = button("Keep off", () => sendCommand(device, "off keep"));
-  const auto = button("Auto", () => sendCommand(device, "auto"));
+  const on = actionButton("Keep on", () => sendCommand(device, "on keep"));
+  const off = actionButton("Keep off", () => sendCommand(device, "off keep"));
+  const auto = actionButton("Auto", () => sendCommand(device, "auto"));
   const selector = el("div", { class: "choice", role: "group", "aria-label": "Override" });
   const acknowledgeHint = mutedLine();
   const keepHint = mutedLine();
@@ -86,7 +90,7 @@ export function overrideView(device) {
   /** @param {Device} current */
   function update(current) {
     device = current;
-    const { conditions, control, limit } = device;
+    const { control } = device;
     const override = findOpinion(control, "override");
 
     // None of the buttons stands for a plain command or a timer.
@@ -97,10 +101,9 @@ export function overrideView(device) {
     }
     syncChildren(selector, !device.momentary && on, off, auto);
 
-    // The date is an input because an end is described as "today" or "tomorrow".
-    const today = new Date().toDateString();
-    const inputs = [conditions, control, limit, isOutdated(device), today];
-    const priorities = cached("priorities", inputs, () => priorityView(device));
+    // The text also depends on the names of other devices, and on the date.
+    const view = priorityView(device);
+    const priorities = cached("priorities", view.textContent, () => view);
     const hasRules = canControl(device) && findOpinion(control, "rules");
     const hasSelector = hasRules || (canControl(device) && override);
     announce(acknowledgeHint, hasRules && isAlerting(device) && describeAcknowledge(device));
@@ -131,12 +134,15 @@ export function ruleActionsView(device) {
     device = current;
     const mode = describeCombine(device);
 
+    timer.hidden = !canControl(device);
     rule.hidden = !canWriteDevice(device.id, "rule/");
     limit.hidden = device.limit !== undefined || !canEdit(device, "limit");
     combine.hidden = !mode || device.combine === undefined || !canEdit(device, "combine");
 
     const modeLine = mode && cached("mode", [device.combine], () => mutedLine(mode));
-    syncChildren(element, modeLine, canControl(device) && buttons);
+    const hasButtons = [timer, rule, limit, combine].some(({ hidden }) => !hidden);
+    const isEditable = device.kind === "output" && !isOutdated(device);
+    syncChildren(element, modeLine, isEditable && hasButtons && buttons);
     element.hidden = !element.hasChildNodes();
   }
 

@@ -50,6 +50,7 @@ export function linePlot(points, unit, isWeek, label, space = Math.min(innerWidt
     viewBox: `-38 -10 ${outer} 232`,
     width: outer,
     role: "slider",
+    "data-id": "plot",
     tabindex: "0",
     "aria-label": label,
     "aria-valuemin": "0",

@@ -2,10 +2,10 @@
 // decision and reports it. Nothing is decided here.
 
 import { conditionView } from "./conditions.js";
-import { bidi, el, isolate, mutedLine } from "./dom.js";
+import { bidi, el, isolate, joinNodes, mutedLine, serverText } from "./dom.js";
 import { capitalize, formatDay, formatTime } from "./format.js";
 import { describeGate } from "./gates.js";
-import { isOutdated } from "./state.js";
+import { isOutdated, model } from "./state.js";
 
 /** @import { Gate, StoredRule } from "./rules.js" */
 
@@ -52,6 +52,10 @@ import { isOutdated } from "./state.js";
  * @property {string} state
  * @property {string} rounded The state, rounded for display.
  * @property {boolean} isKnown
+ * @property {number} level The percentage or the value, or 0.
+ * @property {Date | null} since
+ * @property {object} [wanted] A requested level that the output does not have.
+ * @property {string[]} [ruleFailures] The notes of the rules that lack an input.
  * @property {boolean} [isSilenced]
  * @property {string[]} [overriddenRules] Their sources.
  * @property {StoredRule[]} storedRules Its rules, buttons and limit.
@@ -104,15 +108,28 @@ function describeEnd(opinion) {
 }
 
 /**
+ * Turns `house/room is unknown` into `Room has failed`, if this browser can see that device.
+ * @param {string} note
+ */
+function describeRuleFailure(note) {
+  const [id] = note.split(" ");
+  const input = model.devices.get(id);
+  if (!input) return serverText(note.replace(/^the /, "The "));
+  return [isolate(input.name), input.hasFailed ? " has failed" : serverText(note.slice(id.length))];
+}
+
+/**
  * Describes what holds an output at its level, for the line below its name.
  * @param {Device} device
  */
-export function describeHold({ control }) {
+export function describeHold({ control, ruleFailures = [] }) {
   if (!control) return "";
   if (control.decided_by === "limit") return "A limit keeps it off";
   if (control.blocked === "restart-loop") return "Its board may be in a restart loop";
   if (control.blocked) return "Its safety settings keep it off";
-  if (control.decided_by === "rules") return "";
+  if (control.decided_by === "rules") {
+    return ruleFailures.length > 0 && joinNodes(ruleFailures.map(describeRuleFailure), ". ");
+  }
 
   return capitalize(describeEnd(findOpinion(control, control.decided_by)));
 }
@@ -151,7 +168,7 @@ function reasonLines({ control, enforcedConditions }, priority) {
 
   const opinion = findOpinion(control, priority);
   const lines = [opinion?.reason, describeEnd(opinion)];
-  return lines.map((line) => line && el("p", {}, isolate(capitalize(line))));
+  return lines.map((line) => line && el("p", { dir: "auto" }, serverText(capitalize(line))));
 }
 
 /**

@@ -1,10 +1,13 @@
 // The editor for every rule, button and limit. It works on a copy, so events from the server never
 // change what the user is typing.
 
-import { announce, bidi, buttonRow, el, icon, nameList, showToast, statusLine } from "./dom.js";
+import { deviceNotice } from "./device.js";
+import { showToast } from "./dialogs.js";
+import { announce, bidi, buttonRow, el, icon, nameList, statusLine } from "./dom.js";
 import { button, openForm, selectField, textField } from "./forms.js";
 import { deviceLabel, gateEditor, keepUpdated, stateEditor } from "./gate-editor.js";
-import { devicesIn, sendEdit } from "./rules.js";
+import { ruleSentence } from "./gates.js";
+import { devicesIn, findRule, sendEdit } from "./rules.js";
 
 /** @import { Choice, Editor } from "./forms.js" */
 /** @import { Device } from "./priorities.js" */
@@ -187,22 +190,53 @@ function explainForm({ name, momentary }, { form }) {
 }
 
 /**
+ * Says what has happened to an output or its rule since a form has opened.
+ * @param {Device} output
+ * @param {StoredRule} [rule]
+ */
+export function ruleNotice(output, rule) {
+  const notice = deviceNotice(output.id);
+  if (notice || !rule) return notice;
+
+  const current = findRule(output, rule);
+  if (!current) return "Meanwhile, this was removed.";
+  if (current.value === rule.value) return null;
+
+  const paused = current.fields?.isPaused && " It is paused.";
+  return ["Meanwhile, this was changed to: ", ruleSentence(current), paused];
+}
+
+/**
  * @param {Device} output
  * @param {RuleFields} fields The initial entries.
  * @param {StoredRule} [stored] The rule to replace. Without it, the editor adds a rule.
  */
 export function openRuleEditor(output, fields, stored) {
   const editor = ruleEditor(output, fields);
+  const title = stored ? `Edit the ${fields.form}` : `Add a ${fields.form}`;
+  const canAdd = fields.form === "rule" || fields.form === "limit";
+  const current = () => stored && findRule(output, stored);
+  const isPaused = () => current()?.fields?.isPaused ?? fields.isPaused;
+
+  // Saving fails once after another client's change. The user can then replace that change.
+  let replaced = stored;
+
   openForm({
-    title: stored ? `Edit the ${fields.form}` : `Add a ${fields.form}`,
-    subtitle: [explainForm(output, fields), fields.isPaused && " It is paused, and stays paused."],
+    heading: () => ({
+      title,
+      subtitle: [explainForm(output, fields), isPaused() && " It is paused, and stays paused."],
+      notice: ruleNotice(output, stored),
+    }),
     fields: [editor.element],
     action: "Save",
     async submit() {
-      const saved = await sendEdit(output, stored ? "replace" : "add", stored, editor.read());
-      if (stored?.fields) {
-        showToast(bidi`Saved ${output.name}`, () => sendEdit(output, "replace", saved, fields));
-      }
+      const previous = replaced;
+      replaced = current() ?? (canAdd ? undefined : stored);
+
+      const entries = { ...editor.read(), isPaused: isPaused() };
+      const saved = await sendEdit(output, previous ? "replace" : "add", previous, entries);
+      const old = previous?.fields;
+      if (old) showToast(bidi`Saved ${output.name}`, () => sendEdit(output, "replace", saved, old));
     },
   });
 }

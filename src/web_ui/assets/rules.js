@@ -2,7 +2,8 @@
 // knows their syntax. Its file `rule_fields.rs` defines these types.
 
 import { canAdminister } from "./access.js";
-import { apiPost, canWriteDevice } from "./server.js";
+import { query } from "./queries.js";
+import { apiGet, apiPost, canWrite, toHex } from "./server.js";
 import { model } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
@@ -48,10 +49,27 @@ import { model } from "./state.js";
  * @param {string} source
  */
 export function canEdit(output, source) {
-  if (source === "limit") return canAdminister();
+  if (source === "limit" || canAdminister()) return canAdminister();
 
   const part = source.includes("/") ? `wire/${source}` : source.replace(/^rule /, "rule/");
-  return canWriteDevice(output.id, part);
+  const key = toHex(`devices/${output.id}/${part}`);
+  if (!canWrite(key)) return false;
+
+  // A token for single devices may change only the rules that it has written.
+  const load = (/** @type {AbortSignal} */ signal) => apiGet("key", { key }, signal);
+  return Boolean(query(`rule ${key}`, output.storedRules, load).data?.canWrite);
+}
+
+/**
+ * Returns the current version of a rule, if it still exists.
+ * @param {Device} output
+ * @param {StoredRule} rule
+ * @returns {StoredRule | undefined}
+ */
+export function findRule({ id }, { source }) {
+  /** @type {StoredRule[]} */
+  const rules = model.devices.get(id)?.storedRules ?? [];
+  return rules.find((rule) => rule.source === source);
 }
 
 /**

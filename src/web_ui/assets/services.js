@@ -1,14 +1,19 @@
 // The Services section: each service's instances, with their addresses, tags and health.
 
 import { singletonView } from "./conditions.js";
-import { bidi, buttonRow, copyableCode, copyBlock, el, elementCache, errorText, icon, isolate, mutedLine, nameList, openDialog, sectionIntro, setContent, showToast, statusLine, syncChildren } from "./dom.js";
+import { openDialog, showToast } from "./dialogs.js";
+import { announce, bidi, buttonRow, copyableCode, copyBlock, el, elementCache, errorText, icon, isolate, mutedLine, nameList, sectionIntro, statusLine, syncChildren } from "./dom.js";
 import { byText, formatTimestamp, parseTime, plural } from "./format.js";
+import { every, query } from "./queries.js";
 import { listFilter } from "./search.js";
 import { apiAction, apiGet, canWrite, session, toHex } from "./server.js";
-import { allServices, downServiceNames, isDown, model } from "./state.js";
+import { allServices, downServiceNames, isDown, lastKnown, model } from "./state.js";
 
 /** With more services than this, the search field appears. */
 const SERVICES_UNFILTERED_MAX = 1;
+
+/** Only the instance's board has the output of its checks. */
+const CHECKS_POLL_MS = 1000;
 
 const CHECK_TITLES = { __proto__: null, http: "HTTP check", tcp: "TCP check", dns: "DNS check", unit: "systemd unit", heartbeat: "Heartbeat", program: "Program" };
 
@@ -38,16 +43,22 @@ function checkList(checks) {
 }
 
 /** The metadata is not in the list, because it may contain passwords. */
-function openInstanceDialog(instance) {
-  const { name, service, board, id, meta = {} } = instance;
-  const checks = el("div", {}, statusLine("Loading the checks…"));
-  const metadata = Object.keys(meta).length ? propertyList(Object.entries(meta)) : mutedLine("None");
-  const sections = [el("section", {}, el("h3", {}, "Checks"), checks), el("section", {}, el("h3", {}, "Metadata"), metadata)];
-  openDialog(id === service ? name : id, describeInstance(instance), el("div", { class: "details instance" }, sections));
-  apiGet("checks", { service, board, id }).then(
-    (response) => setContent(checks, checkList(response.checks)),
-    (error) => setContent(checks, mutedLine(errorText(error))),
-  );
+function openInstanceDialog({ name, service, board, id }) {
+  const [cached, status, checks, metadata] = [elementCache(), statusLine(), el("div"), el("div")];
+  const content = el("div", { class: "details instance" }, el("section", {}, el("h3", {}, "Checks"), status, checks), el("section", {}, el("h3", {}, "Metadata"), metadata));
+  const title = id === service ? name : id;
+  const render = () => {
+    const instance = model.services.get(service)?.get(`${board}/${id}`);
+    content.hidden = !instance;
+    if (!instance) return { title, notice: model.denied.services ? errorText({ message: model.denied.services }) : "This instance is no longer registered." };
+    const result = instance.state !== "offline" && query(`checks ${service}/${board}/${id}`, every(CHECKS_POLL_MS), (signal) => apiGet("checks", { service, board, id }, signal));
+    announce(status, result ? result.describe("the checks") : "Unknown");
+    syncChildren(checks, result.isCurrent && result.data && cached("checks", result.data, () => checkList(result.data.checks)));
+    const entries = Object.entries(instance.meta ?? {});
+    syncChildren(metadata, cached("metadata", entries, () => (entries.length ? propertyList(entries) : mutedLine("None"))));
+    return { title, subtitle: lastKnown(describeInstance(instance)) };
+  };
+  openDialog({ content, render });
 }
 
 /** The response says if the instance stays drained because its whole board is. */
@@ -62,7 +73,7 @@ async function sendDrain({ service, board, id }, action) {
 
 function instanceButtons(instance) {
   const { service, board, id, singleton, state } = instance;
-  const button = (role, text, onclick) => el("button", { "data-id": `${role} ${service}/${board}/${id}`, "aria-label": `${text}: ${id} on ${board}`, onclick }, text);
+  const button = (role, text, onclick) => el("button", { "data-id": `${role} ${service}/${board}/${id}`, "aria-label": `${text}: ${id} on ${board}`, "data-acts": role === "drain", onclick }, text);
   // A drained singleton leaves its board, so no row would be left to undrain it.
   const canDrain = canWrite(toHex(`services/${service}/${board}`)) && (!singleton || state === "drained");
   const action = state === "drained" ? "Undrain" : "Drain";
@@ -72,7 +83,7 @@ function instanceButtons(instance) {
 function instanceRow(instance) {
   const { service, id, singleton, tags, state } = instance;
   const title = id !== service && !singleton && el("p", {}, isolate(id));
-  const health = el("p", { class: isDown(instance) ? "error" : "muted" }, icon(isDown(instance) ? "error" : state === "healthy" ? "good" : "info"), describeInstance(instance));
+  const health = el("p", { class: isDown(instance) ? "error" : "muted" }, icon(isDown(instance) ? "error" : state === "healthy" ? "good" : "info"), lastKnown(describeInstance(instance)));
   const pills = tags.length && mutedLine(tags.map((tag) => el("bdi", { class: "pill" }, tag)));
   return el("li", { "data-health": state }, el("div", { class: "grow" }, title, health, pills), serviceAddress(instance), instanceButtons(instance));
 }
@@ -93,7 +104,7 @@ function servicesTitle(count, down, drained, degraded) {
 
 function servicesIntro(count, down, drained, degraded, message) {
   if (message) return sectionIntro("Cannot show services", errorText({ message }));
-  if (count || down.length) return sectionIntro(servicesTitle(count, down, drained, degraded), "A .local name works on the local network. A .solder.internal name needs a resolver that forwards it to Solder.");
+  if (count || down.length) return sectionIntro(lastKnown(servicesTitle(count, down, drained, degraded)), "A .local name works on the local network. A .solder.internal name needs a resolver that forwards it to Solder.");
   return sectionIntro("No services yet", "Register a program as a service, so that clients can find it by name. Run this on the program’s board:", copyBlock("solder service add web --port 8080 --check /health"));
 }
 
@@ -114,12 +125,12 @@ export const servicesSection = {
     const degraded = all.filter(({ state, instances }) => state === "healthy" && instances.some(isDown)).map(({ name }) => name);
     const summary = [all.length, downServiceNames(), drained, degraded, model.denied.services];
     const singletons = model.downSingletons.map((condition) => this.cached(`singleton ${condition.subject}`, condition, () => singletonView(condition)));
-    syncChildren(this.intro, this.cached("intro", summary, () => servicesIntro(...summary)), singletons);
+    syncChildren(this.intro, this.cached("intro", [summary, model.outdatedSince], () => servicesIntro(...summary)), singletons);
 
     const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ({ name, instances }) => [name, ...instances.flatMap((it) => [it.board, it.id, it.place, isDown(it) ? "down" : it.state, ...it.names, ...it.tags])]);
     found.sort(byText(({ key, state }) => `${state === "down" ? 0 : 1}${key}`));
     const rows = found.map((service) => {
-      const inputs = [service, model.cluster.hasLeader, session.limits];
+      const inputs = [service, model.cluster.hasLeader, model.outdatedSince, session.limits, new Date().toDateString()];
       return this.cached(`service ${service.key}`, inputs, () => serviceRow(service));
     });
     syncChildren(this.list, rows);

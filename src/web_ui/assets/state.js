@@ -1,4 +1,4 @@
-// The state of boards, devices and services. Only events from the server change it: there are no optimistic updates.
+// The model, from which every view and dialog is drawn. Only the server changes it: there are no optimistic updates.
 
 import { classLabels } from "./classes.js";
 import { bidi } from "./dom.js";
@@ -25,8 +25,18 @@ export const model = {
   downSingletons: [],
   /** Failed rendered files and mirrors. */
   taskFailures: [],
-  /** The time of the last event, while the connection is lost. */
-  disconnectedAt: null,
+  /** What the views have loaded, such as keys, tokens and histories. See `queries.js`. */
+  queries: new Map(),
+  /** These count the events after which queries are loaded again. */
+  streamCount: 0,
+  keyChanges: 0,
+  tokenChanges: 0,
+  /** @type {Date | null} When all this was last known to be current. Null while it is. See `stream.js`. */
+  outdatedSince: new Date(),
+  /** The stream has failed or is silent. Otherwise outdated data is about to be replaced. */
+  isUnreachable: false,
+  /** Why the server has ended the stream. */
+  streamError: "",
   /** The error for each section that this browser may not read. */
   denied: {},
 };
@@ -71,9 +81,22 @@ const EVENT_HANDLERS = {
     }
   },
 
-  /** A new stream mentions singletons only if some are down. */
+  /** A new stream mentions singletons only if some are down, and task failures only if this browser may read them. */
   hello() {
     model.downSingletons = [];
+    model.taskFailures = [];
+  },
+
+  keys() {
+    model.keyChanges++;
+  },
+
+  tokens() {
+    model.tokenChanges++;
+  },
+
+  trouble({ why }) {
+    model.streamError = why;
   },
 
   singletons(conditions) {
@@ -87,6 +110,7 @@ const EVENT_HANDLERS = {
   denied({ show, why }) {
     model.denied[show] = why;
     if (show === "services") model.services.clear();
+    if (show === "devices") for (const part of [model.devices, model.strayCommands, model.lines]) part.clear();
   },
 };
 
@@ -140,7 +164,13 @@ export const allBoards = () => [...model.boards.values()].sort(byText(({ name })
 export const isOffline = (name) => model.status.offlineBoards.includes(name);
 
 /** Whether a device's state may be out of date. Its report outlives an offline board by a minute, so check the board too. */
-export const isOutdated = (device) => Boolean(model.disconnectedAt) || device.health === "away" || isOffline(device.board);
+export const isOutdated = (device) => Boolean(model.outdatedSince) || device.health === "away" || isOffline(device.board);
+
+/** Whether the board that serves the web UI may lack the cluster's latest changes. */
+export const isCutOff = () => !model.cluster.hasLeader || allBoards().some(({ isHere, isStale }) => isHere && isStale);
+
+/** Marks a text that was true when the model was last current. */
+export const lastKnown = (text) => (model.outdatedSince ? ["Last known: ", text] : text);
 
 export const findCondition = (code) => model.cluster.conditions.find((condition) => condition.code === code);
 

@@ -4,6 +4,7 @@ mod condition_fields;
 mod rule_editor;
 mod rule_fields;
 
+use std::collections::BTreeSet;
 use std::{future, mem};
 
 use futures_lite::future::yield_now;
@@ -16,7 +17,7 @@ use solder_api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use solder_auth::{Need, Rights};
 use solder_base::types::KeyRange;
 use solder_client::internal::ErrorClass;
-use solder_device_logic::controller::{ShownCause, is_override_note};
+use solder_device_logic::controller::{ShownCause, is_failure_note, is_override_note};
 use solder_device_logic::{ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, PendingLevel};
 use solder_device_runtime::{Command, IfOffline, Subscription};
 use solder_devices::api::DeviceStatus;
@@ -120,12 +121,15 @@ struct DeviceItem {
 fn shown_fields(status: &DeviceStatus) -> Option<Value> {
     let state = status.state.as_ref()?;
     let overridden = state.progress.iter().filter(|(_, rule)| is_override_note(&rule.note));
+    let notes = state.progress.values().map(|rule| &rule.note);
+    let failures: BTreeSet<&String> = notes.filter(|note| is_failure_note(note)).collect();
     Some(json!({
         "rounded": state.rounded(&state.state),
         "cause": ShownCause::parse(&state.by),
         "hasFailed": status.has_failed(),
         "isSilenced": status.is_silenced(),
         "overriddenRules": Vec::from_iter(overridden.map(|(source, _)| source)),
+        "ruleFailures": failures,
     }))
 }
 

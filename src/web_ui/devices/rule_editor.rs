@@ -254,8 +254,7 @@ impl Editor<'_> {
         match &key.value {
             Some(value) if *value == shown.value => Ok(key),
             Some(_) => Err(conflict(format!(
-                "another client has changed this {noun}. Close this dialog to see the change, and \
-                 try again"
+                "another client has changed this {noun}. Check the change, and try again"
             ))),
             None => Err(conflict(format!("another client has removed this {noun}"))),
         }

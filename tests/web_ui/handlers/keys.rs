@@ -17,11 +17,11 @@ use super::{csrf_header_from, hex};
 use crate::api::handlers::client::items;
 use crate::api::handlers::fixture::ApiFixture;
 
-/// Returns the next server-sent event that is not a keep-alive.
+/// Returns the next server-sent event that is about keys, or is `hello`.
 fn next_event(events: &mut Connection) -> String {
     loop {
         let event = String::from_utf8(events.chunk().unwrap()).unwrap();
-        if !event.starts_with("event: alive") {
+        if event.starts_with("event: keys") || event.starts_with("event: hello") {
             return event;
         }
     }

@@ -5,13 +5,14 @@
 //! `virtual` output has no hardware at all.
 
 mod alarms;
+mod changes;
 mod numbers;
 mod priorities;
 mod rules;
 
 use test_support::{Server, wait};
 
-use super::browser::{Browser, SMALL_PHONE, element};
+use super::browser::{Browser, SMALL_PHONE, TOP_DIALOG, element};
 use super::fixtures::{put, thermometer_config, wait_for_value};
 
 /// The key with the heater's level.
@@ -19,9 +20,6 @@ const HEATER: &str = "devices/house/heater";
 
 /// The key with the rule that switches the heater by the room's temperature.
 const THERMOSTAT: &str = "devices/house/heater/wire/house/room";
-
-/// The JavaScript expression for the topmost dialog, which is the only one that a user can reach.
-const TOP_DIALOG: &str = "[...document.querySelectorAll('dialog[open]')].at(-1)";
 
 const DEVICES: &str = "
     [devices.heater]
@@ -104,7 +102,8 @@ impl DeviceDialog {
             "(() => {{
                 const target = [...{TOP_DIALOG}.querySelectorAll('button, label')]
                     .find(element => element.offsetWidth && element.innerText.startsWith({text:?}));
-                if (!target || document.querySelector('[aria-busy]')) return false;
+                if (!target || target.disabled) return false;
+                if (document.querySelector('[aria-busy]')) return false;
                 target.focus();
                 target.click();
                 return true;

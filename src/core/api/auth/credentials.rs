@@ -139,19 +139,23 @@ impl Api {
 
 impl ApiError {
     pub(crate) fn wrong_credential() -> ApiError {
-        ApiError::token_required("this credential is wrong, has expired, or was revoked")
+        ApiError::token_required(
+            "this credential is wrong, has expired, or was revoked. To renew an access token, \
+             repeat its `solder access new` command on a board, with the same flags",
+        )
     }
 
     /// For a client that needs an access token while authentication is disabled.
     pub(super) fn missing_credential() -> ApiError {
-        ApiError::token_required("this address needs a credential")
+        ApiError::token_required(
+            "this address needs a credential. Create an access token with `solder access new \
+             NAME` on a board",
+        )
     }
 
-    fn token_required(problem: &str) -> ApiError {
-        let reason = format!(
-            "{problem}. Create an access token with `solder access new NAME` on a board. Then run \
-             `solder login` here, or use `curl -u NAME:SECRET`"
-        );
+    fn token_required(advice: &str) -> ApiError {
+        let reason =
+            format!("{advice}. Then run `solder login` here, or use `curl -u NAME:SECRET`");
         ApiError::new(Code::Unauthenticated, "etcdserver: invalid auth token").because(reason)
     }
 

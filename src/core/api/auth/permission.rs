@@ -100,7 +100,7 @@ impl Api {
     }
 
     /// Returns the parts of `prefix` that the client may list, as sorted and disjoint prefixes.
-    /// Fails if there are none. A user must be allowed to read the whole prefix.
+    /// Fails if there are none. A user's permissions for single keys or other ranges give no parts.
     pub async fn readable_under(&self, caller: &Caller, prefix: &[u8]) -> ApiResult<Vec<Bytes>> {
         if let Some(grant) = caller.access_token() {
             let readable = grant.rights.readable_under(prefix);
@@ -109,8 +109,12 @@ impl Api {
             }
         }
 
-        self.require(caller, Need::Read(KeyRange::prefix(prefix))).await?;
-        Ok(vec![prefix.into()])
+        let parts = caller.user().map(|user| self.readable_by_roles(&user.login.user, prefix));
+        let parts = parts.filter(|parts| !parts.is_empty()).unwrap_or_else(|| vec![prefix.into()]);
+        for part in &parts {
+            self.require(caller, Need::Read(KeyRange::prefix(part))).await?;
+        }
+        Ok(parts)
     }
 
     /// Authorizes a put including its value, for handlers that read the value after they have

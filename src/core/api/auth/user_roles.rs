@@ -5,7 +5,7 @@
 //! message may name only `a`.
 
 use solder_auth::Need;
-use solder_base::types::{AuthError, AuthState};
+use solder_base::types::{AuthError, AuthState, Bytes, KeyRange};
 use solder_event_loop::Authority;
 
 use super::permission::describe_range;
@@ -48,6 +48,25 @@ impl Api {
         // applied, the store rejects the write.
         self.member.set_authority(Authority::User { auth_revision: users.revision });
         Ok(())
+    }
+
+    /// Returns `prefix` if the user may read all of it, or else the longer prefixes for which the
+    /// user's roles have a permission. They are sorted and disjoint.
+    pub(super) fn readable_by_roles(&self, user: &str, prefix: &[u8]) -> Vec<Bytes> {
+        let users = self.member.auth().users();
+        if !users.is_enabled || permits(&users, user, &Need::Read(KeyRange::prefix(prefix))) {
+            return vec![prefix.into()];
+        }
+
+        let mut parts: Vec<Bytes> = users
+            .permissions(user)
+            .filter(|it| it.reads && it.range == KeyRange::prefix(&it.range.key))
+            .map(|it| it.range.key.clone())
+            .filter(|part| part.starts_with(prefix))
+            .collect();
+        parts.sort();
+        parts.dedup_by(|later, earlier| later.starts_with(earlier));
+        parts
     }
 
     /// Returns whether the user may use all keys of the leases in `needs`.

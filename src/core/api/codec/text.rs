@@ -61,6 +61,10 @@ pub async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
     let body = match exchange.body(BODY_BYTES_MAX).await {
         Ok(body) => body,
         Err(BodyError::Closed) => return Err(HandlerError::Closed),
+        Err(BodyError::TooLarge { .. }) => {
+            let reason = "the text is too large for the web UI. Use the command line instead";
+            return Err(bad_request(reason).into());
+        }
         Err(error) => return Err(bad_request(error).into()),
     };
 

@@ -30,9 +30,11 @@ pub enum AccessError {
          --key-file and an https:// URL in --listen-client-urls"
     )]
     NoCa,
+    /// Anyone can cause this error, so it must not reveal the token's rights.
     #[error(
-        "this login code was already used, or is older than {} minutes. Run `solder access revoke \
-         {name}` and `solder access new {name}` on a board, then scan the new code",
+        "this login code was already used, or is older than {} minutes. Ask the cluster's owner \
+         for a new link. On a board, `solder access revoke {name}` prints the command that renews \
+         the token with the same rights and lifetime",
         CODE_TTL_S / 60
     )]
     InvalidCode { name: String },

@@ -371,6 +371,11 @@ impl AuthState {
         is_covered(range, &ranges)
     }
 
+    /// Like `permissions_of`, by the user's name. The root role needs and adds no permissions.
+    pub fn permissions(&self, user: &str) -> impl Iterator<Item = &Permission> {
+        self.users.get(user).into_iter().flat_map(|user| self.permissions_of(user))
+    }
+
     /// The permissions of all the user's roles.
     fn permissions_of(&self, user: &User) -> impl Iterator<Item = &Permission> {
         user.roles.iter().filter_map(|role| self.roles.get(role)).flatten()

@@ -75,7 +75,7 @@ use self::cluster::{ClusterLink, Freshness, KeyCache, SetPoints};
 use self::common::Deadlines;
 pub use self::common::{
     ANONYMOUS_CLIENT, Changes, Cursor, STARTUP_CAUSE, ShownCause, is_automatic_cause,
-    is_override_note,
+    is_failure_note, is_override_note,
 };
 pub use self::conditions::WallClock;
 use self::conditions::{Readers, Readings};

@@ -1,4 +1,4 @@
-//! What `solder access revoke --wires` does with the rules that a token could change.
+//! What `solder access revoke` does with the rules that a token could change, and its advice.
 
 use test_support::{Server, assert_contains};
 
@@ -64,4 +64,26 @@ fn removes_nothing_if_the_outputs_of_the_token_are_not_known() {
 
     assert_contains(&server.cli().ok("access list"), "laptop");
     assert_eq!(keys(&server).len(), RULES.len() + OTHER_KEYS.len());
+}
+
+#[test]
+fn prints_a_command_that_creates_the_same_token() {
+    let server = Server::new().started();
+    for flags in [
+        "",
+        "--read-only --ttl 90m",
+        "--switch-devices --ttl 2d",
+        r#"--prefix "it's mine/" --prefix=-x --read-prefix '$HOME'"#,
+    ] {
+        let original = format!("access new guest {flags}");
+        server.cli().ok(original.as_str());
+
+        let advice = server.cli().run("access revoke guest").stderr;
+        let (_, command) = advice.rsplit_once("  solder ").unwrap_or_else(|| panic!("{advice}"));
+        server.cli().ok(command.trim());
+
+        // This fails if the token has other rights or another lifetime.
+        assert_contains(&server.cli().run(original.as_str()).stderr, "exists with these rights");
+        server.cli().ok("access revoke guest");
+    }
 }

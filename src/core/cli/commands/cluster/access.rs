@@ -52,6 +52,7 @@ pub(crate) enum AccessCommand {
     /// and 'on --for' end. All other rules keep working. For a token with limits, the command lists
     /// those of the outputs that the token could control.
     ///
+    /// Prints the command that creates the token again, with the same rights and lifetime.
     /// Revoking a token again changes nothing. An unknown name is an error.
     Revoke {
         /// The name of the access token.

@@ -4,18 +4,27 @@
 //! devices end with it. Solder does not record who wrote the others, so it can only list all rules
 //! of the outputs that a token could control.
 
+use std::time::Duration;
+
 use serde::Serialize;
-use solder_auth::Rights;
+use solder_auth::{Rights, Scope};
+use solder_base::input::write_duration;
 use solder_client::client::ClientError;
-use solder_client::rpc::{AccessRevokeRequest, AccessRevokeResponse, DeleteRangeRequest, WireEnds};
+use solder_client::rpc::{
+    AccessRevokeRequest, AccessRevokeResponse, AccessStatus, DeleteRangeRequest, WireEnds,
+};
 
 use crate::support::prompt;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Program, Report, Session, store};
 
 pub(super) async fn run(name: &str, removes_rules: bool, session: &Session) -> CliResult {
+    let tokens = session.client.access_tokens().await?.accesses;
+    let token = tokens.iter().find(|token| token.name == name);
+    let rights = token.and_then(|token| Rights::decode(token.read_only, &token.prefix));
+
     // The token is revoked before the question, so that it cannot add a rule in the meantime. For
     // any other token than a limited one, the server rejects `wires` and explains why.
-    let wires = removes_rules && !is_limited(name, session).await?;
+    let wires = removes_rules && rights.as_ref().is_none_or(Rights::is_unrestricted);
     let request = AccessRevokeRequest { name: name.to_owned(), wires };
     let revoked = match session.client.access_revoke(&request).await {
         Ok(revoked) => revoked,
@@ -39,18 +48,57 @@ pub(super) async fn run(name: &str, removes_rules: bool, session: &Session) -> C
             list_rules(&revoked.wires)
         );
     }
+
+    let renewal = token.zip(rights).and_then(|(token, rights)| renewal_command(token, &rights));
+    if let Some(command) = renewal {
+        errln!("to create the token again with the same rights and lifetime, run\n  {command}");
+    }
     Ok(())
+}
+
+/// Returns the `access new` command for a token like this one, or `None` if no flags can express
+/// its rights.
+fn renewal_command(token: &AccessStatus, rights: &Rights) -> Option<String> {
+    if rights.prefixes().any(|prefix| str::from_utf8(prefix).is_err()) {
+        return None;
+    }
+
+    let mut scope = Scope::from(rights);
+    let mut command = format!("solder access new {}", token.name);
+    if scope.switch_devices {
+        command.push_str(" --switch-devices");
+    }
+    for prefix in scope.take_device_prefixes() {
+        command += &flag("device", prefix.strip_prefix("devices/")?.strip_suffix('/')?)?;
+    }
+
+    // The empty prefix stands for all keys. Only the API can add that to other rights.
+    for prefix in scope.write_prefixes.iter().filter(|prefix| !prefix.is_empty()) {
+        command += &flag("prefix", prefix)?;
+    }
+    for prefix in &scope.read_prefixes {
+        match prefix.as_str() {
+            "" if rights.is_read_only() => command.push_str(" --read-only"),
+            "" => return None,
+            _ => command += &flag("read-prefix", prefix)?,
+        }
+    }
+
+    // A token that does not expire has a negative TTL. The whole lifetime is optional.
+    if let Ok(remaining_s) = u64::try_from(token.ttl) {
+        let ttl_s = token.granted_ttl.unsigned_abs().max(remaining_s).max(1);
+        command += &flag("ttl", &write_duration(Duration::from_secs(ttl_s)))?;
+    }
+    Some(command)
+}
+
+fn flag(name: &str, value: &str) -> Option<String> {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    Some(format!(" --{name}{separator}{}", shlex::try_quote(value).ok()?))
 }
 
 const REMOVAL_HINT: &str = "to remove a rule or a wire, run\n  solder gpio rule OUTPUT NAME \
                             --remove\n  solder gpio wire INPUT OUTPUT --remove";
-
-async fn is_limited(name: &str, session: &Session) -> CliResult<bool> {
-    let tokens = session.client.access_tokens().await?.accesses;
-    let token = tokens.iter().find(|token| token.name == name);
-    let rights = token.and_then(|token| Rights::decode(token.read_only, &token.prefix));
-    Ok(rights.is_some_and(|rights| !rights.is_unrestricted()))
-}
 
 async fn is_repeated(name: &str, error: &ClientError, session: &Session) -> CliResult<bool> {
     Ok(store::has_code(error, ClientError::NOT_FOUND)

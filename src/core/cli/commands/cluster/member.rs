@@ -250,9 +250,8 @@ fn warn_about_card(id: u64, stolen: bool, response: &MemberRemoveResponse) {
     if !response.accesses.is_empty() {
         errln!(
             "a voter's SD card holds the CA key, so the boards switch to a new CA for HTTPS. Phones, \
-             browsers and curl need new access tokens: {}. Note their rights in `solder access \
-             list`. For each token, run\n  solder access revoke NAME\n  solder access new NAME \
-             FLAGS\nwith the same flags as before. A token without flags may do everything",
+             browsers and curl need new access tokens: {}. For each token, run `solder access \
+             revoke NAME`, and then the command that it prints",
             response.accesses.join(", ")
         );
     }

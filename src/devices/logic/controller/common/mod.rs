@@ -12,7 +12,7 @@ pub use self::agenda::{Changes, Cursor};
 pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE, ShownCause, is_automatic_cause};
 pub(super) use self::cause::{Cause, Delay, Demand, StoredCause};
 pub(super) use self::note::Note;
-pub use self::note::is_override_note;
+pub use self::note::{is_failure_note, is_override_note};
 pub(super) use self::observation::{CounterEpoch, MAX_EVENT_AGE, Observation, Origin, Timing};
 pub(super) use self::timer::Deadlines;
 

@@ -141,9 +141,10 @@ impl NextSteps<'_> {
         }
         if lost_ca || lost.is_some() {
             errln!(
-                "For each laptop or phone that has lost its access, run `solder access new NAME` \
-                 here. Then run `solder login` with the new URL on the laptop, or open the URL on \
-                 the phone"
+                "For each laptop or phone that has lost its access, run `solder access new` here, \
+                 with the name and the flags that its token had. A token without flags may do \
+                 everything. Then run `solder login` with the new URL on the laptop, or open the \
+                 URL on the phone"
             );
         }
     }

@@ -296,7 +296,7 @@ fn print_next_steps(probe: &ClusterProbe, tokens: &[String], setup: Setup<'_>, d
         errln!("This board did not have the CA key, so it created a new CA:");
         errln!(
             "  Laptops with `solder login` keep working. If a laptop reports a certificate error, \
-             give it a new token with `solder access new NAME`."
+             run `solder access revoke NAME`, and then the command that it prints."
         );
         errln!(
             "  Phones and browsers must accept the new certificate. They need a new token if they \
