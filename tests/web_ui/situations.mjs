@@ -112,7 +112,7 @@ async function use(page, name, typed) {
 async function byKeyboard(page) {
   const jobs = [
     [["Home", "Worktop", "Name and room", ["Name", "Worktop light"], "Save"], "Saved Worktop light"],
-    [["Boards", "Revoke guest", "Confirm"], "Revoked guest"],
+    [["Boards", "Revoke guest", "Revoke"], "Revoked guest"],
     [["Add a board"], "Waiting for the new board"],
     [["Close", "Keys", "New key", ["Key", "note"], ["Value", "milk"], "Save"], "Saved note"],
     [["Undo", "Home"], "Worktop light"],

@@ -9,6 +9,9 @@ import { isOutdated, model } from "./state.js";
 /** @typedef {Pick<Device, "id" | "board" | "key">} Target */
 /** @typedef {{ error?: string, overtaken?: boolean }} Response */
 
+/** Within this time, repeating a command that is still in flight does nothing. */
+const REPEAT_MS = 1000;
+
 /** A command waits this long for the response to the previous command. */
 const TURN_TIMEOUT_MS = 1000;
 const TICKET_TIMEOUT_MS = 3000;
@@ -40,6 +43,7 @@ class Command {
     /** @type {Promise<Response> | undefined} The device's last request, until its response. */
     this.inFlight = lastCommands.get(id)?.inFlight;
 
+    this.tappedAtMs = Date.now();
     this.respondedAtMs = Infinity;
     this.isReported = false;
     this.error = "";
@@ -74,7 +78,7 @@ class Command {
    */
   async deliver() {
     requireCurrent();
-    const deadlineMs = Date.now() + TURN_TIMEOUT_MS + TICKET_TIMEOUT_MS;
+    const deadlineMs = this.tappedAtMs + TURN_TIMEOUT_MS + TICKET_TIMEOUT_MS;
     const hasTurn = await this.waitForTurn();
 
     const retryUntilMs = Date.now() + OVERTAKEN_RETRY_MS;
@@ -126,7 +130,8 @@ export function sendCommand(target, value, when = "now") {
 
   // A double tap must not pulse a garage door twice.
   const last = lastCommands.get(target.id);
-  if (last && last.sinceResponseMs < 0 && last.request.value === value) return last.result;
+  const isRecent = last && last.sinceResponseMs < 0 && Date.now() - last.tappedAtMs < REPEAT_MS;
+  if (isRecent && last.request.value === value) return last.result;
   return new Command(target, value, when).result;
 }
 

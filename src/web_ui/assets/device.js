@@ -8,7 +8,7 @@ import { describeHold } from "./priorities.js";
 import { deviceProblems } from "./problems.js";
 import { describeAlarmCause } from "./readings.js";
 import { canWriteDevice } from "./server.js";
-import { describeCause, isAlerting, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
+import { describeCause, isAlerting, isOffline, isOutdated, lastKnown, model, stateLabel, usesPower } from "./state.js";
 
 /** A board's reason may quote a setting or a command in backticks. */
 const reasonText = (reason) => el("bdi", {}, serverText(reason));
@@ -22,9 +22,9 @@ function deviceStatus(device) {
   const label = stateLabel(device);
   const at = since && formatTimestamp(since);
   const labelSince = at ? `${label} since ${at}` : label;
-  if (device.hasFailed) return [isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reasonText(reason)}`];
-  if (isQueued(device) && isOutdated(device)) return [isKnown && `${labelSince}. `, bidi`Switches to ${wanted.level} when ${board} is back online`];
-  if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${reasonText(wanted.why)}`;
+  if (device.hasFailed) return [isOutdated(device) && "Last known: ", isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reasonText(reason)}`];
+  if (isQueued(device) && isOutdated(device)) return lastKnown([isKnown && `${labelSince}. `, bidi`Switches to ${wanted.level} when ${board} is back online`]);
+  if (wanted && !isBusy(device) && !isOutdated(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${reasonText(wanted.why)}`;
   if (isOutdated(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
   if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} ${isOffline(board) ? "is offline" : "has not reported"}`;
   if (reason) return bidi`${label}. ${reasonText(capitalize(reason))}`;
@@ -35,8 +35,8 @@ function deviceStatus(device) {
 
 /** The value of `data-appearance`, which selects the device's colours. */
 export function appearance(device) {
-  if (device.hasFailed) return "failed";
   if (isOutdated(device)) return "outdated";
+  if (device.hasFailed) return "failed";
   if (isAlerting(device)) return "alert";
   return device.isOn && usesPower(device) ? "on" : "off";
 }

@@ -4,7 +4,7 @@ import { showToast } from "./dialogs.js";
 import { applyEdit, asShown } from "./diff.js";
 import { announce, bidi, buttonRow, compact, copyBlock, el, elementCache } from "./dom.js";
 import { errorLine, errorText, labelled, mutedLine, statusLine } from "./dom.js";
-import { syncChildren, textInput } from "./dom.js";
+import { setAttr, syncChildren, textInput } from "./dom.js";
 import { capitalize, formatTimestamp, plural } from "./format.js";
 import { actionButton, button, openForm } from "./forms.js";
 import { KeyHistory, markedValue, withTime } from "./key-history.js";
@@ -34,6 +34,8 @@ const KEY_CHARS_MAX = 40;
 /** Renewing a lease does not change its keys, so its remaining time is polled. */
 const LEASE_POLL_MS = 2000;
 
+/** The text area's height allows for lines that wrap on a phone. */
+const ROW_CHARS = 40;
 const ROWS_MAX = 14;
 
 /**
@@ -210,8 +212,8 @@ export class KeyEditor {
     this.base = { revision, value };
     if (!hadDraft && this.hasDraft()) {
       this.input.value = value;
-      // One long line wraps.
-      this.input.rows = Math.min(ROWS_MAX, value.split("\n").length + 1 + (value.length >> 6));
+      const rows = value.split("\n").length + Math.ceil(value.length / ROW_CHARS);
+      this.input.rows = Math.min(rows + 1, ROWS_MAX);
     }
   }
 
@@ -220,6 +222,8 @@ export class KeyEditor {
     const isEditable = Boolean(current?.canWrite && (current.isGone || current.canEdit));
     this.input.readOnly = !isEditable && !this.hasDraft();
     buttons.save.hidden = !isEditable;
+    // If the button were hidden, "Save anyway" would move below the user's finger.
+    setAttr(buttons.save, "aria-disabled", this.hasConflict() && "true");
     buttons.force.hidden = !current?.canWrite || !(this.hasBrokenJson || this.hasConflict());
     buttons.discard.hidden = !this.hasDraft();
     buttons.remove.hidden = !current?.canWrite || Boolean(current.isGone);

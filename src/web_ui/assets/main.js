@@ -173,7 +173,7 @@ function showSignIn(error) {
   const code = textInput({ id: "code", required: true });
   const user = textInput({ id: "user", required: true, autocomplete: "username" });
   const password = textInput({ id: "password", required: true, type: "password", autocomplete: "current-password" });
-  const codeForm = submitForm("Connect", () => signIn({ code: code.value.trim().replace(/^.*#/, "") }), labelled("Or enter the code", code));
+  const codeForm = submitForm("Connect", () => signIn({ code: code.value.trim().replace(/^.*#/, "") }), labelled("Login code or URL", code));
   const userForm = submitForm("Sign in", () => signIn({ user: user.value.trim(), password: password.value }), labelled("Name", user), labelled("Password", password));
   const content = [
     el("img", { src: "/page/icon.svg", alt: "", width: "44", height: "44" }),
@@ -223,6 +223,8 @@ window.addEventListener("hashchange", () => {
   handleRoute();
   scrollTo(0, 0);
 });
+// A click on the background gives up the focus on purpose.
+window.addEventListener("pointerdown", () => (focusedId = undefined));
 window.addEventListener("resize", scheduleRender);
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();

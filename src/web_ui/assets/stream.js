@@ -102,11 +102,14 @@ class Stream {
   async fail() {
     closeStream();
     retryTimer = setTimeout(openStream, RETRY_MS);
-    this.reportUnreachable();
+    markOutdated();
 
     // EventSource does not expose the HTTP status, so find it out with an ordinary request.
     const status = await apiGet("board").then(() => 200, (error) => error.status);
+    if (!subscription || !model.outdatedSince) return;
+
     if (status === 401) this.listener("unauthorized");
+    else if (status !== 200 || model.streamError) this.reportUnreachable();
   }
 }
 

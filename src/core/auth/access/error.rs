@@ -33,8 +33,8 @@ pub enum AccessError {
     /// Anyone can cause this error, so it must not reveal the token's rights.
     #[error(
         "this login code was already used, or is older than {} minutes. Ask the cluster's owner \
-         for a new link. On a board, `solder access revoke {name}` prints the command that renews \
-         the token with the same rights and lifetime",
+         for a new link. To keep the token's rights and lifetime, the owner runs `solder access \
+         revoke {name}` on a board, and then the command that it prints",
         CODE_TTL_S / 60
     )]
     InvalidCode { name: String },
