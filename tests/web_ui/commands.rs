@@ -38,6 +38,24 @@ fn second_command_wins_over_one_that_is_still_in_flight() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn second_tap_on_a_switch_takes_back_an_on_that_is_still_in_flight() {
+    let mut browser = Browser::start();
+    let server = start_with_dimmer();
+    browser.open(&server, "home");
+
+    browser.intercept("/page/device", true);
+    browser.click(KITCHEN_LAMP);
+    browser.wait_until("sent.length === 1");
+    browser.click(KITCHEN_LAMP);
+    browser.wait_until("responseCount === 1");
+    browser.eval("release()");
+    browser.wait_until("responseCount === 2");
+
+    assert_eq!(get(&server, LAMP).as_deref(), Some("off"));
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn hiding_the_tab_just_after_a_tap_does_not_lose_the_command() {
     let mut browser = Browser::start();
     let server = start_with_dimmer();

@@ -147,6 +147,11 @@ export function isBusy({ id, wanted }) {
   return command.sinceResponseMs < (awaitsReport ? REPORT_DELAY_MS : 0);
 }
 
+/** @param {Device} device */
+export function isSwitchingOn(device) {
+  return isBusy(device) && lastCommands.get(device.id)?.request.value === "on";
+}
+
 /** @param {string} text */
 export function toNumber(text) {
   return text === "off" ? 0 : parseFloat(text.replace(",", "."));

@@ -1,6 +1,6 @@
 // Renders one device as a tile, a row or a dialog's control.
 
-import { commandError, isBusy, pendingValue, sendCommand, toNumber } from "./commands.js";
+import { commandError, isBusy, isSwitchingOn, pendingValue, sendCommand, toNumber } from "./commands.js";
 import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, plainText, serverText } from "./dom.js";
 import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { sparkline, sparklineVersion } from "./history.js";
@@ -86,7 +86,8 @@ function deviceControl(device, className, picture) {
     return el("span", { class: "buttons" }, commandButton(device, "Off", "off"), commandButton(device, "On", "on"));
   }
   const attributes = { class: className, role: "switch", "data-id": device.id, "aria-label": accessibleName(device), "aria-checked": String(device.isOn) };
-  const onclick = () => sendOrQueue(device, device.isOn ? "off" : "on");
+  // A second tap takes back an "on" that is still in flight. An impatient second tap must not take back an "off".
+  const onclick = () => sendOrQueue(device, device.isOn || isSwitchingOn(device) ? "off" : "on");
   return el("button", { ...attributes, "aria-busy": isBusy(device) && "true", disabled: !canSwitch(device), onclick }, picture, el("span", { class: "rocker" }));
 }
 

@@ -78,8 +78,10 @@ function removeClosed() {
     }
   }
 
-  // Nothing outside the top dialog can be tapped.
-  if (toast.parentNode !== topLayer()) topLayer().append(toast);
+  // Nothing outside the top dialog can be tapped. In a form, Undo would seem to refer to the form.
+  const views = [...dialogs.keys()].filter((dialog) => !dialog.querySelector("form"));
+  const host = views.pop() ?? document.body;
+  if (toast.parentNode !== host) host.append(toast);
   scheduleRender();
 }
 
@@ -99,6 +101,10 @@ export function closeDialogs({ keepsDrafts }) {
   for (const [dialog, { hasDraft }] of dialogs) {
     if (!keepsDrafts || !hasDraft()) dialog.close();
   }
+}
+
+export function hasUndo() {
+  return toast.querySelector("[data-acts]") !== null;
 }
 
 export function dismissToast() {

@@ -171,7 +171,7 @@ export const homeSection = {
 
   render() {
     const all = allDevices();
-    const offersSimulator = ([board, { free }]) => free.length && canWriteDevice(`${board}/${free[0]}`, "set") && all.filter((device) => device.board === board).length < 2;
+    const offersSimulator = ([board, { free }]) => free.length && !isOffline(board) && canWriteDevice(`${board}/${free[0]}`, "set") && all.filter((device) => device.board === board).length < 2;
     const simulators = [...model.lines].filter(offersSimulator).map(([board]) => board);
     const isEmpty = !all.length && !simulators.length;
     this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || !all.some(({ id }) => canWriteDevice(id, "label"));

@@ -2,7 +2,7 @@
 
 import { boardsSection } from "./boards.js";
 import { conditionAdvice } from "./conditions.js";
-import { closeDialogs, dismissToast, renderDialogs, topLayer } from "./dialogs.js";
+import { closeDialogs, dismissToast, hasUndo, renderDialogs, topLayer } from "./dialogs.js";
 import { bidi, buttonRow, el, errorText, icon, isolate, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, submitForm, textInput } from "./dom.js";
 import { failoverTargets, findReachableTarget, refreshFailoverTargets } from "./failover.js";
 import { formatTime } from "./format.js";
@@ -131,6 +131,7 @@ function showSection() {
   const [name, argument] = parseRoute();
   currentSection.close?.();
   closeDialogs({ keepsDrafts: true });
+  if (!hasUndo()) dismissToast();
   currentSection = SECTIONS[name];
   focusedId = undefined;
   isSignedOut = false;
@@ -180,7 +181,8 @@ function showSignIn(error) {
     el("h2", {}, "Connect this browser"),
     el("p", { class: error ? "error" : "muted", role: "alert" }, error ? errorText(error) : "This browser is not signed in, or its access has expired or was revoked."),
     // A complete command would give a guest other permissions than before.
-    !error && el("p", {}, prose("Scan a QR code from the cluster’s owner. The owner creates it under Boards on a connected phone, or with `solder access new` on a board.")),
+    !error && el("p", {}, prose("Scan a QR code from the cluster’s owner, who creates it under Boards on a connected phone, or with `solder access new` on a board.")),
+    !error && el("p", {}, "To renew a guest’s access, the owner repeats the whole command that created it. With only a name, a token may do everything, for ever."),
     codeForm,
     el("details", {}, el("summary", {}, "Sign in with a name and password"), userForm),
   ];

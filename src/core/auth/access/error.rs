@@ -4,7 +4,6 @@ use solder_base::types::Error;
 use solder_join::InviteError;
 use solder_join::certificates::CertificateError;
 
-use super::browser_login::CODE_TTL_S;
 use super::tokens::ACCESS_TOKENS_MAX;
 use super::url::NAME_BYTES_MAX;
 
@@ -32,10 +31,10 @@ pub enum AccessError {
     NoCa,
     /// Anyone can cause this error, so it must not reveal the token's rights.
     #[error(
-        "this login code was already used, or is older than {} minutes. Ask the cluster's owner \
-         for a new link. To keep the token's rights and lifetime, the owner runs `solder access \
-         revoke {name}` on a board, and then the command that it prints",
-        CODE_TTL_S / 60
+        "this login code was already used, or has expired. Ask the cluster's owner for a new link \
+         with the same rights and lifetime. The owner runs `solder access revoke {name}` on a \
+         board, and then the command that it prints. If the token has already ended, the owner \
+         repeats the whole command that created it"
     )]
     InvalidCode { name: String },
     /// The first token sets up the cluster's CA like the first invitation, and that has failed.
