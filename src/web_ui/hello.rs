@@ -2,7 +2,7 @@
 //! hide all other controls.
 
 use serde::Serialize;
-use solder_base::types::{KeyRange, RangeEnd, hex};
+use solder_base::types::{KeyRange, Permission, RangeEnd, hex};
 use solder_service_runtime::SERVICES_PREFIX;
 
 use super::{Api, Caller, Needs, WebUiApi};
@@ -14,6 +14,9 @@ pub(super) struct Hello {
     token: String,
     limits: Limits,
     allowed: AllowedParts,
+    /// A user's permissions. Their change repeats the event, so that the web UI loads all again.
+    #[serde(skip)]
+    permissions: Vec<Permission>,
 }
 
 #[derive(PartialEq, Serialize)]
@@ -44,33 +47,29 @@ impl Hello {
             admin: api.authorize(caller, Needs::manage()).await.is_ok(),
         };
 
-        let token_name = grant.map(|grant| grant.credential.token_name().to_owned());
-        let writable = if allowed.admin { vec![KeyRange::all()] } else { writable(api, caller) };
+        let user = caller.user().map(|user| user.login.user.as_str());
+        let users = api.member.auth().users();
+        let permissions = Vec::from_iter(user.iter().flat_map(|it| users.permissions(it)).cloned());
+
+        let writable: Vec<KeyRange> = match grant {
+            _ if allowed.admin => vec![KeyRange::all()],
+            Some(grant) => {
+                grant.rights.write_prefixes().iter().map(|it| KeyRange::prefix(it)).collect()
+            }
+            None => permissions.iter().filter(|it| it.writes).map(|it| it.range.clone()).collect(),
+        };
         let limits = Limits {
-            access: token_name.or_else(|| Some(caller.user()?.login.user.clone())),
+            access: grant.map(|grant| grant.credential.token_name()).or(user).map(str::to_owned),
             writable_ranges: writable.iter().map(encode_range).collect(),
         };
 
         let token = api.extension::<WebUiApi>().csrf_token.clone();
-        Hello { board: api.member.name(), token, limits, allowed }
+        Hello { board: api.member.name(), token, limits, allowed, permissions }
     }
 
     pub(super) fn is_admin(&self) -> bool {
         self.allowed.admin
     }
-}
-
-/// Returns the keys that a limited token or a user's roles may write.
-fn writable(api: &Api, caller: &Caller) -> Vec<KeyRange> {
-    if let Some(grant) = caller.access_token() {
-        let prefixes = grant.rights.write_prefixes();
-        return prefixes.iter().map(|prefix| KeyRange::prefix(prefix)).collect();
-    }
-
-    let Some(user) = caller.user() else { return Vec::new() };
-    let users = api.member.auth().users();
-    let permissions = users.permissions(&user.login.user).filter(|permission| permission.writes);
-    permissions.map(|permission| permission.range.clone()).collect()
 }
 
 /// Returns a range's first key and the key after its last, in hexadecimal. An empty key stands for

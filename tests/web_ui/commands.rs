@@ -1,8 +1,9 @@
 //! Tests that every tap sends the command that the user means, and that the last command wins.
 
+use serde_json::json;
 use test_support::Server;
 
-use super::browser::{Browser, Point, element};
+use super::browser::{Browser, PHONE, Point, element};
 use super::fixtures::{KITCHEN_LAMP, delete, get, put, start_as_kitchen, wait_for_value};
 
 const LAMP: &str = "devices/kitchen/GPIO17";
@@ -109,6 +110,36 @@ fn dimmer_that_is_dragged_back_to_its_value_keeps_following_the_device() {
     browser.wait_for(&format!("{switch}[aria-checked=false]"));
     browser.click(switch);
     browser.wait_for(&format!("{switch}[aria-checked=true]"));
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn scrolling_across_a_dimmer_does_not_change_it() {
+    let mut browser = Browser::start();
+    let server = start_with_dimmer();
+    put(&server, &format!("{DIMMER}/set"), "20%");
+    browser.set_width(PHONE);
+    browser.call("Emulation.setTouchEmulationEnabled", json!({"enabled": true}));
+    browser.open(&server, "home");
+    let slider = element("[type=range]");
+    browser.wait_until(&format!("{slider}.value === '20'"));
+    browser.intercept("/page/ticket", false);
+
+    let Point { x, y } = browser.center_of(&slider);
+    let swipe = |browser: &mut Browser, points: &[(f64, f64)]| {
+        for (index, (x, y)) in points.iter().enumerate() {
+            let kind = if index == 0 { "touchStart" } else { "touchMove" };
+            let event = json!({"type": kind, "touchPoints": [{"x": x, "y": y}]});
+            browser.call("Input.dispatchTouchEvent", event);
+        }
+        browser.call("Input.dispatchTouchEvent", json!({"type": "touchEnd", "touchPoints": []}));
+    };
+    swipe(&mut browser, &[(x, y), (x, y + 30.0), (x, y + 90.0)]);
+    assert_eq!(browser.eval("sent.length"), 0);
+    browser.wait_until(&format!("{slider}.value === '20'"));
+
+    swipe(&mut browser, &[(x, y), (x - 60.0, y), (1.0, y)]);
+    browser.wait_for("[role=switch][data-id='kitchen/dimmer'][aria-checked=false]");
 }
 
 #[test]

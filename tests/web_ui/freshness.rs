@@ -262,6 +262,28 @@ fn keys_that_change_during_a_reconnect_are_loaded_again() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn board_without_a_quorum_marks_its_keys_but_switches_its_devices() {
+    let mut browser = Browser::start();
+    let mut cluster = start_house();
+    cluster.put("m1", "config", "value");
+    browser.set_width(DESKTOP);
+    browser.open(cluster.server("m1"), "keys");
+    browser.click(".key[title=config]");
+    browser.wait_until(&format!("{}.value === 'value'", element("textarea")));
+
+    cluster.kill("m0");
+    cluster.kill("m2");
+    browser.wait_for_text("main", "m1 is cut off");
+    browser.wait_until(&in_view(&format!("{ACTING_CONTROLS}.length === 0")));
+
+    browser.go_to("home");
+    browser.click("[data-id='m1/lamp details']");
+    browser.click_button("Keep on");
+    browser.wait_for("dialog [aria-checked=true]");
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn going_back_closes_a_dialog_unless_it_has_a_draft() {
     let mut browser = Browser::start();
     let server = start_kitchen();

@@ -181,4 +181,11 @@ fn controls_of_a_user_follow_the_roles() {
     let root = server.cli().env("SOLDER_USER", "root:r");
     root.ok("role grant-permission staff readwrite app/ --prefix");
     browser.wait_until(&format!("{} && {}", button("Save"), button("New")));
+
+    root.ok("role revoke-permission staff app/ --prefix");
+    browser.wait_until(&format!("{}.value === '' && !{}", element(EDITOR), button("Save")));
+    browser.go_to("keys");
+    wait_for_names(&mut browser, "kitchen kitchen/");
+    root.ok("role grant-permission staff read secret --prefix");
+    wait_for_names(&mut browser, "devices/ secret");
 }

@@ -234,6 +234,24 @@ fn deletion_has_an_undo_or_asks_first() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn deleting_a_key_that_has_just_changed_asks_first() {
+    let (mut browser, server) = open_config("seen");
+    browser.intercept("/page/delete", true);
+    browser.click_button("Delete");
+    put(&server, "config", "unseen");
+    browser.eval("release()");
+    browser.wait_for("dialog form");
+
+    put(&server, "config", "latest");
+    browser.click_button("Delete");
+    browser.wait_for_count("dialog, .key", 0);
+
+    browser.click_button("Undo");
+    wait_for_value(&server, "config", "latest");
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn refused_save_gives_its_cause_in_plain_words() {
     let (mut browser, server) = open_config("small");
     type_value(&mut browser, &"x".repeat(500_000));

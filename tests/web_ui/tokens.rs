@@ -1,4 +1,4 @@
-//! Tests the list of access tokens, and what a guest is told when a token or its link has ended.
+//! Tests the list of access tokens, and the page that a client without access gets.
 
 use serde_json::json;
 use test_support::{Server, assert_contains};
@@ -58,4 +58,21 @@ fn sign_in_page_never_suggests_a_token_without_limits() {
         }
         assert_contains(&text, cause);
     }
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn wrong_password_keeps_the_name_in_the_form() {
+    let mut browser = Browser::start();
+    let server = Server::new().args("--bcrypt-cost=4").started();
+    enable_auth(&server);
+    browser.open(&server, "home");
+    browser.click("main summary");
+    browser.type_text("#user", "root");
+    browser.type_text("#password", "wrong");
+
+    browser.click_button("Sign in");
+
+    browser.wait_for_text("main", "Authentication failed");
+    assert_eq!(browser.eval(&format!("{}.value", element("#user"))), "root");
 }

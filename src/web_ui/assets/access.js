@@ -65,8 +65,7 @@ async function listTokens(signal) {
   return accesses.map((token) => ({ ...token, expiresAtMs: token.TTL < 0 ? null : Date.now() + (token.TTL ?? 0) * 1000 }));
 }
 
-/** The list needs a quorum, so it is also loaded when the cluster loses or regains its leader. */
-const queryTokens = (id = "tokens") => query(id, [model.tokenChanges, model.cluster.hasLeader], listTokens);
+const queryTokens = (id = "tokens") => query(id, model.tokenChanges, listTokens);
 
 /** Says if a token no longer exists. Each dialog has its own query, because a list that is older than the token would lack it. */
 function tokenNotice(name) {
@@ -179,9 +178,9 @@ export function adminPanel() {
     render() {
       element.hidden = !canAdminister();
       if (element.hidden) return;
-      const result = queryTokens();
+      const result = model.cluster.hasLeader && queryTokens();
       syncChildren(list, result.data?.map((token) => cached(token.name, plainText(describeToken(token)), () => tokenRow(token))));
-      announce(message, result.describe("the access tokens") || (!result.data.length && "Add an access token to connect a phone or laptop."));
+      announce(message, !result ? "The access tokens can be listed only with a quorum." : result.describe("the access tokens") || (!result.data.length && "Add an access token to connect a phone or laptop."));
     },
   };
 }

@@ -94,10 +94,19 @@ function deviceControl(device, className, picture) {
 function levelSlider(device) {
   if (!device.dims || device.momentary || !device.isKnown || isOutdated(device) || (device.wanted && !isBusy(device))) return null;
   const updateFill = () => input.style.setProperty("--level", input.value / 100);
-  const onchange = () => sendCommand(device, input.value === "0" ? "off" : `${input.value}%`);
   const pending = pendingValue(device);
-  const attributes = { type: "range", min: "0", max: "100", step: "5", value: pending ? toNumber(pending) : device.level, "data-id": `${device.id} level` };
-  const input = el("input", { ...attributes, "aria-label": `Level: ${accessibleName(device)}`, disabled: !canSwitch(device), oninput: updateFill, onchange });
+  const value = pending ? toNumber(pending) : device.level;
+  // A finger that lands on the slider moves it, even if the browser then finds that the finger is scrolling.
+  let isScrolling = false;
+  const revert = () => {
+    isScrolling = true;
+    input.value = value;
+    updateFill();
+  };
+  const start = () => (isScrolling = false);
+  const onchange = () => (isScrolling ? revert() : sendCommand(device, input.value === "0" ? "off" : `${input.value}%`));
+  const attributes = { type: "range", min: "0", max: "100", step: "5", value, "data-id": `${device.id} level`, "aria-label": `Level: ${accessibleName(device)}` };
+  const input = el("input", { ...attributes, disabled: !canSwitch(device), oninput: updateFill, onchange, onpointerdown: start, onkeydown: start, onpointercancel: revert });
   updateFill();
   return input;
 }

@@ -29,6 +29,10 @@ function describeConnection() {
     const cause = model.isUnreachable ? bidi`${session.board} is unreachable.` : "Updating…";
     return [cause, ` Showing data from ${formatTime(model.outdatedSince)}.`];
   }
+  return describeCutOff();
+}
+
+export function describeCutOff() {
   return isCutOff() && bidi`${session.board} is cut off, so other boards may have newer data.`;
 }
 
@@ -101,10 +105,6 @@ export function closeDialogs({ keepsDrafts }) {
   for (const [dialog, { hasDraft }] of dialogs) {
     if (!keepsDrafts || !hasDraft()) dialog.close();
   }
-}
-
-export function hasUndo() {
-  return toast.querySelector("[data-acts]") !== null;
 }
 
 export function dismissToast() {

@@ -96,8 +96,12 @@ export const prose = (text, renderCode = copyableCode) => text.split(/`([^`]+)`/
 /** A message from the server. It may quote user input in backticks, so its code spans get no copy button. */
 export const serverText = (text) => prose(text, inlineCode);
 
-/** The prefixes and the Go term in etcd's messages are meant for programs. */
-export const errorText = ({ message }) => serverText(capitalize(message.replace(/^((etcdserver|mvcc|auth): )+/, "").replace(/^context deadline exceeded/, "the request timed out")));
+export function errorText({ message }) {
+  // The prefixes and the Go term in etcd's messages are meant for programs.
+  const text = message.replace(/^((etcdserver|mvcc|auth): )+/, "").replace(/^context deadline exceeded/, "the request timed out");
+  const startsWithPath = /^\S*\//.test(text);
+  return serverText(startsWithPath ? text : capitalize(text));
+}
 
 export const errorLine = (...children) => el("p", { class: "error", role: "alert" }, children);
 

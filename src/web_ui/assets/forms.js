@@ -27,7 +27,8 @@ export function button(content, onclick) {
 }
 
 /**
- * A button that changes something. `main.js` disables it while the model is outdated.
+ * A button that changes something. `main.js` disables it while the model is outdated, and while
+ * the cluster has no leader.
  * @param {unknown} content
  * @param {() => unknown} onclick
  * @param {string} [className]
@@ -109,8 +110,9 @@ export function fieldRow(...fields) {
  * @param {unknown[]} [form.fields]
  * @param {string} form.action The text of the button.
  * @param {() => Promise<void>} form.submit
+ * @param {boolean} [form.isCommand] It sends a command to a device, which needs no leader.
  */
-export function openForm({ heading, fields = [], action, submit }) {
+export function openForm({ heading, fields = [], action, submit, isCommand = false }) {
   let isSubmitting = false;
   let hasDraft = false;
 
@@ -128,7 +130,7 @@ export function openForm({ heading, fields = [], action, submit }) {
   }
 
   const form = submitForm(action, submitOnce, fields);
-  form.lastChild.toggleAttribute("data-acts");
+  form.lastChild.dataset.acts = isCommand ? "command" : "";
   form.addEventListener("input", () => {
     hasDraft = true;
   });

@@ -6,7 +6,7 @@ import { linePlot, scalePoints, valueRange } from "./plot.js";
 import { every, query } from "./queries.js";
 import { scheduleRender } from "./render.js";
 import { apiGet } from "./server.js";
-import { describeCause, isOutdated, stateLabel } from "./state.js";
+import { describeCause, isOffline, isOutdated, stateLabel } from "./state.js";
 
 /** A board records a sensor's value at this interval. */
 const RECORD_INTERVAL_MS = 15 * 60000;
@@ -150,12 +150,14 @@ function eventHistory() {
 
 /** The history in a device's dialog. */
 export function historyView() {
-  const [element, readings, changes] = [el("div", { class: "history" }), sensorHistory(), eventHistory()];
+  const [element, missing, readings, changes] = [el("div", { class: "history" }), mutedLine(), sensorHistory(), eventHistory()];
   const update = (device) => {
     const isSetPoint = device.number && !device.number.max_age_ms;
     const view = device.kind !== "sensor" || isSetPoint ? changes : readings;
-    view.update(device);
-    syncChildren(element, view.element);
+    const isMissing = isOffline(device.board);
+    announce(missing, isMissing && bidi`The history is on ${device.board}, which is offline.`);
+    if (!isMissing) view.update(device);
+    syncChildren(element, isMissing ? missing : view.element);
   };
   return { element, update };
 }

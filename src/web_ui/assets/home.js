@@ -47,12 +47,13 @@ function openLabelEditor(device) {
     return { title: "Name and room", subtitle: bidi`${device.id}`, notice: deviceNotice(device.id) };
   };
   const submit = async () => {
+    if (!model.devices.has(device.id)) throw new Error("Not saved, because the device no longer exists.");
     const unlessDefault = ({ value }, fallback) => value.trim() !== capitalize(fallback) && value.trim();
     const picture = pictures.find(({ checked }) => checked)?.value;
     const label = { name: unlessDefault(name, device.key), room: unlessDefault(room, device.board), picture, favourite: favourite.checked };
     for (const key of Object.keys(label)) if (!label[key]) delete label[key];
     const isEmpty = !Object.keys(label).length;
-    if (isEmpty && !model.devices.get(device.id)?.label) return;
+    if (isEmpty && !model.devices.get(device.id).label) return;
     const { undo } = await overwriteKey(`devices/${device.id}/label`, isEmpty ? null : JSON.stringify(label));
     showToast(bidi`Saved ${label.name || capitalize(device.key)}`, undo);
   };
@@ -105,7 +106,7 @@ function simulatorButtons(board) {
       const { free } = model.lines.get(board);
       sendReporting(message, board, free.includes(line) ? line : free[0], value);
     };
-    return el("button", { "aria-label": `${text} on ${board}`, "data-acts": true, onclick }, icon("plus"), text);
+    return el("button", { "aria-label": `${text} on ${board}`, "data-acts": "command", onclick }, icon("plus"), text);
   };
   return el("div", { class: "more" }, buttonRow(button("Simulated lamp", "on", "GPIO17"), button("Simulated button", "input", "GPIO27")), message);
 }

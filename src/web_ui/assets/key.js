@@ -38,6 +38,9 @@ const LEASE_POLL_MS = 2000;
 const ROW_CHARS = 40;
 const ROWS_MAX = 14;
 
+/** @typedef {keyof typeof DONE} Action */
+const DONE = { Save: "Saved", Restore: "Restored", Delete: "Deleted" };
+
 /**
  * Returns a key's name for a title or a message. A long name loses its middle.
  * @param {string} key In hexadecimal.
@@ -87,6 +90,15 @@ function findLoss({ isGone, canEdit, lease }, value) {
   return null;
 }
 
+/**
+ * @param {string} key
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<KeyRecord>}
+ */
+async function loadKey(key, signal) {
+  return withTime({ revision: 0, value: "", ...(await apiGet("key", { key }, signal)) });
+}
+
 /** @returns {HTMLTextAreaElement} */
 function valueInput() {
   const attributes = { dir: "auto", rows: "4", spellcheck: "false", autocapitalize: "none" };
@@ -131,9 +143,10 @@ export class KeyEditor {
     this.hasBrokenJson = false;
     /** @type {Error | null} Why the last write has failed. */
     this.error = null;
+    this.hadLeader = true;
 
     this.cached = elementCache();
-    this.history = new KeyHistory((value) => this.confirmWrite(value, "Restore", "Restored"));
+    this.history = new KeyHistory((value) => this.tryWrite(value, "Restore"));
     this.status = statusLine();
     this.input = valueInput();
     this.input.addEventListener("input", () => this.clearErrors());
@@ -144,7 +157,7 @@ export class KeyEditor {
       save: actionButton("Save", () => this.save(), "main"),
       force: actionButton("Save anyway", () => this.saveAnyway()),
       discard: button("Discard my changes", () => this.discard()),
-      remove: actionButton("Delete", () => this.confirmWrite(null, "Delete", "Deleted"), "danger"),
+      remove: actionButton("Delete", () => this.tryWrite(null, "Delete"), "danger"),
     };
     this.element = this.createElement();
   }
@@ -182,9 +195,7 @@ export class KeyEditor {
   queryKey() {
     const { key } = this;
     const version = [model.keyChanges, this.current?.lease && every(LEASE_POLL_MS)];
-    return query(`key ${key}`, version, async (signal) => {
-      return withTime({ revision: 0, value: "", ...(await apiGet("key", { key }, signal)) });
-    });
+    return query(`key ${key}`, version, (signal) => loadKey(key, signal));
   }
 
   render() {
@@ -195,20 +206,26 @@ export class KeyEditor {
       if (!this.isWriting()) this.follow(this.current);
       announce(this.facts, describeKey(this.current));
       this.history.render(this.current);
+    } else if (!this.hasDraft()) {
+      this.follow({ revision: 0, value: "" });
     }
+    this.facts.hidden = this.history.element.hidden = !this.current;
+
+    // The error of a write without a quorum ends when the quorum is back.
+    if (model.cluster.hasLeader && !this.hadLeader) this.error = null;
+    this.hadLeader = model.cluster.hasLeader;
     this.renderControls();
   }
 
   /**
    * Shows the key's value, unless that would lose a draft.
-   * @param {KeyRecord} record
+   * @param {Pick<KeyRecord, "revision" | "value" | "isGone">} record
    */
   follow({ revision, value, isGone }) {
     const hadDraft = this.hasDraft();
     const isSameValue = !isGone && value === this.base.value;
     if (hadDraft && !isSameValue && this.input.value !== asShown(value)) return;
 
-    if (revision !== this.base.revision) this.clearErrors();
     this.base = { revision, value };
     if (!hadDraft && this.hasDraft()) {
       this.input.value = value;
@@ -272,50 +289,74 @@ export class KeyEditor {
   }
 
   saveAnyway() {
-    this.confirmWrite(applyEdit(this.base.value, this.input.value), "Save", "Saved");
+    this.tryWrite(applyEdit(this.base.value, this.input.value), "Save");
   }
 
   /**
-   * Writes a value, or deletes the key if `value` is null. Asks first if that cannot be undone.
+   * Writes a value, or deletes the key if `value` is null. Asks first if that cannot be undone, and
+   * if the key has changed since it was drawn.
    * @param {string | null} value
-   * @param {"Save" | "Restore" | "Delete"} action
-   * @param {string} done
+   * @param {Action} action
    */
-  confirmWrite(value, action, done) {
-    if (!this.current || this.isWriting()) return;
+  async tryWrite(value, action) {
+    const shown = this.current;
+    if (!shown || this.isWriting()) return;
 
-    const loss = findLoss(this.current, value);
-    const submit = async () => {
-      const { revision, undo } = await this.write(value);
-      if (action === "Save" && value !== null) this.base = { revision, value };
-      showToast(bidi`${done} ${keyTitle(this.key)}`, loss ? undefined : undo);
-      this.onWritten();
-    };
+    const loss = findLoss(shown, value);
+    if (loss) return this.ask(loss, value, action);
 
-    if (loss) {
-      const title = `${action} ${keyTitle(this.key)}?`;
-      const notice = () => this.current?.isGone && "Meanwhile, this key was deleted.";
-      openForm({ heading: () => ({ title, subtitle: loss, notice: notice() }), action, submit });
-    } else {
-      submit().catch((error) => {
-        this.error = error;
-      });
+    // A draft's first conflict needs no question, because the editor then shows both texts.
+    const mayAsk = action !== "Save" || this.hasConflict();
+    const error = await this.write(shown, value, action).catch((failure) => failure);
+    if (!error) return;
+
+    const latest = error.status === 400 ? await loadKey(this.key).catch(() => shown) : shown;
+    if (latest.revision === shown.revision) {
+      this.error = error;
+    } else if (mayAsk) {
+      this.ask(findLoss(latest, value) ?? "The key has just changed.", value, action);
     }
+    scheduleRender();
   }
 
-  /** @param {string | null} value */
-  async write(value) {
+  /**
+   * The answer applies to the key's latest value, because some keys change all the time.
+   * @param {string} reason
+   * @param {string | null} value
+   * @param {Action} action
+   */
+  ask(reason, value, action) {
+    openForm({
+      heading: () => ({
+        title: `${action} ${keyTitle(this.key)}?`,
+        subtitle: reason,
+        notice: this.current?.isGone && "Meanwhile, this key was deleted.",
+      }),
+      action,
+      submit: async () => this.write(await loadKey(this.key), value, action),
+    });
+  }
+
+  /**
+   * @param {KeyRecord} record
+   * @param {string | null} value
+   * @param {Action} action
+   */
+  async write(record, value, action) {
     this.clearErrors();
     this.isSending = true;
-    try {
-      const written = await writeKey(this.current ?? { key: this.key }, value);
-      const record = this.queryKey();
-      record.cancel();
-      this.overwritten = record.data ?? null;
-      return written;
-    } finally {
+    const { revision, undo } = await writeKey(record, value).finally(() => {
       this.isSending = false;
       scheduleRender();
-    }
+    });
+
+    const result = this.queryKey();
+    result.cancel();
+    this.overwritten = result.data ?? null;
+    if (action === "Save" && value !== null) this.base = { revision, value };
+
+    const canUndo = !findLoss(record, value);
+    showToast(bidi`${DONE[action]} ${keyTitle(this.key)}`, canUndo ? undo : undefined);
+    this.onWritten();
   }
 }

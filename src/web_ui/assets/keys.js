@@ -1,14 +1,14 @@
 // The Keys section: a folder or the results of a search, and the editor of the selected key. On a
 // narrow screen, the editor opens in a dialog.
 
-import { openDialog } from "./dialogs.js";
+import { describeCutOff, openDialog } from "./dialogs.js";
 import { announce, bidi, buttonRow, el, elementCache, icon, isolate, prose } from "./dom.js";
 import { setAttr, statusLine, syncChildren } from "./dom.js";
 import { plural } from "./format.js";
 import { actionButton, button } from "./forms.js";
 import { KeyEditor, keyTitle, openNewKeyForm } from "./key.js";
 import { query } from "./queries.js";
-import { scheduleRender } from "./render.js";
+import { renderNow, scheduleRender } from "./render.js";
 import { searchField } from "./search.js";
 import { apiGet, firstWritable } from "./server.js";
 import { model } from "./state.js";
@@ -113,7 +113,7 @@ class KeyBrowser {
     this.path = el("div");
     this.status = statusLine();
     this.list = el("ul", { class: "tree" });
-    this.title = el("h3", { class: "mono" });
+    this.title = el("h3", { class: "mono", tabindex: "-1" });
     this.panel = el("section", { class: "view", hidden: true });
     this.add = actionButton([icon("plus"), "New"], () => this.openNewKey());
     this.add.setAttribute("aria-label", "New key");
@@ -189,6 +189,7 @@ class KeyBrowser {
     announce(
       this.status,
       listing.describe(this.search ? "the results" : "the keys") ||
+        describeCutOff() ||
         deleted?.describe("the deleted keys") ||
         (hasNoDeleted && "The history has no deleted keys.") ||
         (listing.data && this.describeSearch(listing.data)),
@@ -229,9 +230,10 @@ class KeyBrowser {
         el("span", { class: "value", dir: "auto" }),
       ];
       const attributes = { class: "key", "data-id": folder ?? key, title: text };
+      const onclick = (/** @type {MouseEvent} */ event) => this.select(key, event.detail === 0);
       const control = folder
         ? el("a", { ...attributes, href: `#keys/${folder}` }, parts, icon("next"))
-        : el("button", { ...attributes, onclick: () => this.select(key) }, parts);
+        : el("button", { ...attributes, onclick }, parts);
       return el("li", { "data-deleted": Boolean(deleted) }, control);
     });
     if (folder) return row;
@@ -257,20 +259,24 @@ class KeyBrowser {
     }
   }
 
-  /** @param {string} key */
-  select(key) {
-    if (this.selected?.editor.key === key && !this.selected.dialog) return;
-
+  /**
+   * @param {string} key
+   * @param {boolean} isFromKeyboard
+   */
+  select(key, isFromKeyboard) {
     for (const [other, editor] of editors) {
-      if (!editor.hasDraft()) editors.delete(other);
+      if (editor.hasDraft()) editor.clearErrors();
+      else editors.delete(other);
     }
     const editor = editors.get(key) ?? new KeyEditor(key, () => keysSection.close());
     editors.set(key, editor);
 
     const hasSidePanel = matchMedia("(min-width: 60rem)").matches;
     this.selected = { editor, dialog: hasSidePanel ? undefined : openEditorDialog(editor) };
+    renderNow();
     this.panel.scrollTop = 0;
-    scheduleRender();
+    // Otherwise the editor would come only after the whole list.
+    if (isFromKeyboard && hasSidePanel) this.title.focus({ preventScroll: true });
   }
 
   openNewKey() {

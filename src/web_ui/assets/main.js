@@ -2,7 +2,7 @@
 
 import { boardsSection } from "./boards.js";
 import { conditionAdvice } from "./conditions.js";
-import { closeDialogs, dismissToast, hasUndo, renderDialogs, topLayer } from "./dialogs.js";
+import { closeDialogs, dismissToast, renderDialogs, topLayer } from "./dialogs.js";
 import { bidi, buttonRow, el, errorText, icon, isolate, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, submitForm, textInput } from "./dom.js";
 import { failoverTargets, findReachableTarget, refreshFailoverTargets } from "./failover.js";
 import { formatTime } from "./format.js";
@@ -13,7 +13,7 @@ import { dropUnusedQueries } from "./queries.js";
 import { onRender, scheduleRender } from "./render.js";
 import { apiPost, session } from "./server.js";
 import { servicesSection } from "./services.js";
-import { allBoards, findCondition, model } from "./state.js";
+import { allBoards, findCondition, isCutOff, model } from "./state.js";
 import { subscribe, unsubscribe } from "./stream.js";
 
 const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
@@ -74,7 +74,7 @@ function clusterNotice() {
   if (replaced) return errorNotice("This board’s cluster was replaced", conditionAdvice(replaced));
   const offline = allBoards().filter(({ state, role }) => state === "away" && role !== "learner").map(({ name }) => name);
   const missing = quorum.missing === offline.length ? nameList(offline) : quorum.missing === 1 ? nameList(offline, " or ") : [`${quorum.missing} of `, nameList(offline)];
-  return errorNotice(text, bidi`To resume writes, start ${missing}. No data is lost, and you can still switch the devices on ${session.board}.`);
+  return errorNotice(text, bidi`To resume writes, start ${missing}, or repair the network. No data is lost, and you can still switch the devices on ${session.board}.`);
 }
 
 let renderedStatus = "";
@@ -104,6 +104,7 @@ function renderAll() {
   if (!model.isUnreachable) reachableTarget = null;
   if (document.activeElement !== document.body) focusedId = document.activeElement?.dataset.id;
   document.body.classList.toggle("outdated", Boolean(model.outdatedSince));
+  document.body.classList.toggle("cut-off", isCutOff());
   renderStatus();
   if (isLoaded) {
     for (const link of document.querySelectorAll("body > nav a")) link.hidden = !isAllowed(link.hash.slice(1));
@@ -114,7 +115,8 @@ function renderAll() {
     if (!model.outdatedSince && session.limits.access) refreshFailoverTargets(allBoards());
   }
   dropUnusedQueries();
-  for (const control of document.querySelectorAll("[data-acts]")) control.disabled = Boolean(model.outdatedSince);
+  // Only commands for devices work without a leader.
+  for (const control of document.querySelectorAll("[data-acts]")) control.disabled = Boolean(model.outdatedSince) || (!model.cluster.hasLeader && control.dataset.acts !== "command");
   restoreFocus();
   const keys = currentSection.watchedPrefix?.();
   subscribe({ show: "boards,devices,services", ...(keys !== undefined && { keys }) }, handleStreamChange);
@@ -131,7 +133,7 @@ function showSection() {
   const [name, argument] = parseRoute();
   currentSection.close?.();
   closeDialogs({ keepsDrafts: true });
-  if (!hasUndo()) dismissToast();
+  if (SECTIONS[name] !== currentSection) dismissToast();
   currentSection = SECTIONS[name];
   focusedId = undefined;
   isSignedOut = false;
@@ -194,7 +196,7 @@ async function signIn(credentials) {
   try {
     await apiPost("login", credentials);
   } catch (error) {
-    if (!error.status || !credentials.code) return showSignIn(error);
+    if (!error.status || !credentials.code) throw error;
     // People often scan a used code to reopen the web UI. That is no error if the browser is signed in with that token.
     rejectedLogin = { access: credentials.code.replace(/\.[^.]*$/, ""), error };
   }
@@ -218,7 +220,7 @@ function handleRoute() {
   signOut();
   // Keep the code out of the browser's history and address bar.
   history.replaceState(null, "", "/");
-  signIn({ code: code[1] });
+  signIn({ code: code[1] }).catch(showSignIn);
 }
 
 window.addEventListener("hashchange", () => {

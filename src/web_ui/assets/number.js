@@ -97,6 +97,7 @@ class NumberTile {
     const text = exact === device.state ? device.rounded : exact;
     if (!this.isTyping && this.input.value !== text) this.replaceText(text);
 
+    if (toNumber(this.spoken.textContent) !== toNumber(exact)) announce(this.spoken, "");
     announce(this.name, device.name);
     announce(this.unit, device.unit);
     announce(this.measured, isSetPoint(device) && describeMeasured(device));

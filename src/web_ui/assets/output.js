@@ -49,6 +49,7 @@ function openTimerForm(device) {
     }),
     fields: [labelled("Switch", level), labelled("For", count), labelled("Unit", unit)],
     action: "Start",
+    isCommand: true,
     async submit() {
       const value = `${level.value} for ${count.valueAsNumber}${unit.value}`;
       const error = await sendCommand(device, value);
@@ -78,9 +79,18 @@ function describeKeep({ alert, momentary }) {
  * @returns {View}
  */
 export function overrideView(device) {
-  const on = actionButton("Keep on", () => sendCommand(device, "on keep"));
-  const off = actionButton("Keep off", () => sendCommand(device, "off keep"));
-  const auto = actionButton("Auto", () => sendCommand(device, "auto"));
+  /**
+   * @param {string} text
+   * @param {string} value
+   */
+  function commandButton(text, value) {
+    const onclick = () => sendCommand(device, value);
+    return el("button", { "data-acts": "command", onclick }, text);
+  }
+
+  const on = commandButton("Keep on", "on keep");
+  const off = commandButton("Keep off", "off keep");
+  const auto = commandButton("Auto", "auto");
   const selector = el("div", { class: "choice", role: "group", "aria-label": "Override" });
   const acknowledgeHint = mutedLine();
   const keepHint = mutedLine();
@@ -122,9 +132,9 @@ export function overrideView(device) {
  */
 export function ruleActionsView(device) {
   const timer = button("Start a timer", () => openTimerForm(device));
-  const rule = button("Add a rule", () => openRuleEditor(device, NEW_RULE));
-  const limit = button("Add a limit", () => openRuleEditor(device, NEW_LIMIT));
-  const combine = button("Remove the mode", () => confirmModeRemoval(device));
+  const rule = actionButton("Add a rule", () => openRuleEditor(device, NEW_RULE));
+  const limit = actionButton("Add a limit", () => openRuleEditor(device, NEW_LIMIT));
+  const combine = actionButton("Remove the mode", () => confirmModeRemoval(device));
   const buttons = buttonRow(timer, rule, limit, combine);
   const element = el("div", { class: "rule-actions" });
   const cached = elementCache();

@@ -17,6 +17,9 @@ const PAUSE_MAX_MS = 10000;
 
 const RETRY_MS = 2000;
 
+/** The HTTP status for data that this browser may no longer see. */
+const FORBIDDEN = 403;
+
 /** @template T */
 class Query {
   constructor() {
@@ -64,7 +67,7 @@ class Query {
 
     const result = await load(signal).then(
       (data) => ({ data, error: null, behindSinceMs: Infinity }),
-      (error) => ({ error, version: "" }),
+      (error) => ({ data: error.status === FORBIDDEN ? undefined : this.data, error, version: "" }),
     );
     if (signal.aborted) return;
     Object.assign(this, result);

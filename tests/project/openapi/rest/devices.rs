@@ -109,8 +109,9 @@ fn issue_ticket() -> Value {
     let properties =
         json!({"ticket": string().doc("For the header `Solder-Ticket` of a command.")});
     let summary = "Returns a ticket, which keeps a delayed command from undoing a later one";
-    let waited = header_parameter("Solder-Waited")
-        .doc("How many milliseconds the command has already waited. The ticket is that much older.");
+    let waited = header_parameter("Solder-Waited").doc(
+        "How many milliseconds the command has already waited. The ticket is that much older.",
+    );
     operation_with_json_errors("Devices_Ticket", summary)
         .parameters([flag, waited])
         .returns_json(object(properties).required(&["ticket"]))
