@@ -30,7 +30,7 @@ fn in_view(condition: &str) -> String {
         "((scope = {TOP_DIALOG} ?? document.querySelector('#page')) => {{
             const values = [...scope.querySelectorAll('input, textarea')].map(it => it.value);
             const text = [scope.innerText, ...values].join(' ');
-            return {condition};
+            return ({condition});
         }})()"
     )
 }

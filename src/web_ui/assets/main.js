@@ -74,7 +74,7 @@ function clusterNotice() {
   if (replaced) return errorNotice("This board’s cluster was replaced", conditionAdvice(replaced));
   const offline = allBoards().filter(({ state, role }) => state === "away" && role !== "learner").map(({ name }) => name);
   const missing = quorum.missing === offline.length ? nameList(offline) : quorum.missing === 1 ? nameList(offline, " or ") : [`${quorum.missing} of `, nameList(offline)];
-  return errorNotice(text, bidi`To resume writes, start ${missing}, or repair the network. No data is lost, and you can still switch the devices on ${session.board}.`);
+  return errorNotice(text, bidi`To resume writes, start ${missing}. If that is not the cause, check the network. No data is lost, and you can still switch the devices on ${session.board}.`);
 }
 
 let renderedStatus = "";
