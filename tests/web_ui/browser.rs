@@ -315,7 +315,9 @@ impl Browser {
                 return Ok(());
             }
             let page = self.eval("document.body?.innerText");
-            Err(format!("{condition} is {result}. The page shows: {page}"))
+            let visibility = self.eval("document.visibilityState");
+            let errors = &self.errors;
+            Err(format!("{condition} is {result}. The {visibility} page shows: {page} {errors:?}"))
         });
     }
 

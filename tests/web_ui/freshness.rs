@@ -273,7 +273,7 @@ fn board_without_a_quorum_marks_its_keys_but_switches_its_devices() {
 
     cluster.kill("m0");
     cluster.kill("m2");
-    browser.wait_for_text("main", "m1 is cut off");
+    browser.wait_until(&shows("m1 is cut off"));
     browser.wait_until(&in_view(&format!("{ACTING_CONTROLS}.length === 0")));
 
     browser.go_to("home");
