@@ -252,6 +252,21 @@ fn deleting_a_key_that_has_just_changed_asks_first() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn saving_never_fails_silently_if_the_same_value_was_written_again() {
+    let (mut browser, server) = open_config("same");
+    type_value(&mut browser, "mine");
+    browser.intercept("/page/change", true);
+    browser.click(SAVE_BUTTON);
+    put(&server, "config", "same");
+    browser.eval("release()");
+
+    browser.click("dialog form .main");
+
+    wait_for_value(&server, "config", "mine");
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn refused_save_gives_its_cause_in_plain_words() {
     let (mut browser, server) = open_config("small");
     type_value(&mut browser, &"x".repeat(500_000));

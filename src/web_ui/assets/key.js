@@ -305,15 +305,16 @@ export class KeyEditor {
     const loss = findLoss(shown, value);
     if (loss) return this.ask(loss, value, action);
 
-    // A draft's first conflict needs no question, because the editor then shows both texts.
-    const mayAsk = action !== "Save" || this.hasConflict();
+    const isPlainSave = action === "Save" && !this.hasConflict();
     const error = await this.write(shown, value, action).catch((failure) => failure);
     if (!error) return;
 
     const latest = error.status === 400 ? await loadKey(this.key).catch(() => shown) : shown;
+    // A draft's first conflict needs no question, because the editor then shows both texts.
+    const showsConflict = isPlainSave && latest.value !== shown.value;
     if (latest.revision === shown.revision) {
       this.error = error;
-    } else if (mayAsk) {
+    } else if (!showsConflict) {
       this.ask(findLoss(latest, value) ?? "The key has just changed.", value, action);
     }
     scheduleRender();
