@@ -83,7 +83,7 @@ fn check_view(browser: &mut Browser, server: &Server, change: &dyn Fn(u32) -> St
 }
 
 /// Starts three boards. `m1` has a lamp with a rule, a thermometer and a service.
-fn start_house() -> Cluster {
+fn start_three_boards() -> Cluster {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     let subject = cluster.server_mut("m1");
     let degrees = subject.path("degrees");
@@ -142,7 +142,7 @@ fn change_nothing(_: &Cluster, _: u32) -> String {
 
 fn check_views_of_another_board(browser: &mut Browser) {
     const LAMP: &str = "[data-id='m1/lamp details']";
-    let mut cluster = start_house();
+    let mut cluster = start_three_boards();
     let board = format!("[data-id='{:x}']", cluster.id("m1"));
     browser.open(cluster.server("m0"), "home");
 
@@ -264,7 +264,7 @@ fn keys_that_change_during_a_reconnect_are_loaded_again() {
 #[ignore = "needs chromium"]
 fn board_without_a_quorum_marks_its_keys_but_switches_its_devices() {
     let mut browser = Browser::start();
-    let mut cluster = start_house();
+    let mut cluster = start_three_boards();
     cluster.put("m1", "config", "value");
     browser.set_width(DESKTOP);
     browser.open(cluster.server("m1"), "keys");

@@ -35,7 +35,7 @@ export function confirmModeRemoval(device) {
   openForm({
     heading() {
       const hasChanged = model.devices.get(device.id)?.combine !== device.combine;
-      const notice = deviceNotice(device.id) || (hasChanged && "The mode has changed meanwhile.");
+      const notice = deviceNotice(device.id) || (hasChanged && "The mode has just changed.");
       return { title: "Remove this mode?", subtitle: describeCombine(device), notice };
     },
     fields: [el("p", {}, bidi`${device.name} may switch on immediately.`)],

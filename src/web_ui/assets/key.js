@@ -331,7 +331,7 @@ export class KeyEditor {
       heading: () => ({
         title: `${action} ${keyTitle(this.key)}?`,
         subtitle: reason,
-        notice: this.current?.isGone && "Meanwhile, this key was deleted.",
+        notice: this.current?.isGone && "This key no longer exists.",
       }),
       action,
       submit: async () => this.write(await loadKey(this.key), value, action),

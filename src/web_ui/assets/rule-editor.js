@@ -199,11 +199,11 @@ export function ruleNotice(output, rule) {
   if (notice || !rule) return notice;
 
   const current = findRule(output, rule);
-  if (!current) return "Meanwhile, this was removed.";
+  if (!current) return "Another client has removed this.";
   if (current.value === rule.value) return null;
 
   const paused = current.fields?.isPaused && " It is paused.";
-  return ["Meanwhile, this was changed to: ", ruleSentence(current), paused];
+  return ["Another client has changed this to: ", ruleSentence(current), paused];
 }
 
 /**
