@@ -9,10 +9,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use async_channel::{Receiver, Sender, bounded};
-use async_executor::LocalExecutor;
 use async_io::Timer;
 use futures_lite::future::{or, yield_now};
-use futures_lite::{StreamExt as _, stream};
+// A temporary `LocalExecutor` is no substitute. If it is dropped while another thread wakes one of
+// its tasks, it leaks that task, and with it the task's permits.
+pub use futures_util::future::join_all;
 
 /// A boxed future. Unlike an `async fn`, its code is not compiled again into the calling crate.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -74,15 +75,6 @@ pub async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> O
         None
     };
     or(async { Some(future.await) }, timeout).await
-}
-
-/// Runs all futures concurrently, and returns their results in the same order.
-pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    let executor = LocalExecutor::new();
-    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn(future)).collect();
-
-    let outputs = stream::iter(tasks).then(|task| task);
-    executor.run(outputs.collect()).await
 }
 
 /// A boxed future that a task polls alongside its other work.
@@ -172,8 +164,37 @@ impl<F: Future> Future for PollOnWake<F> {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::rc::Rc;
+    use std::sync::mpsc;
+    use std::thread;
+
+    use futures_lite::future::{block_on, poll_once};
 
     use super::*;
+
+    /// async-io wakes futures from its own thread. A leaked future would keep its permits forever.
+    #[test]
+    fn canceling_a_join_drops_a_future_that_another_thread_is_waking() {
+        let (wakers, received) = mpsc::channel::<Waker>();
+        let waking = thread::spawn(move || received.into_iter().for_each(Waker::wake));
+
+        for _ in 0..100_000 {
+            let permit = Rc::new(());
+            let held = permit.clone();
+            let wakers = &wakers;
+            let future = poll_fn(move |context| {
+                let _held = &held;
+                wakers.send(context.waker().clone()).unwrap();
+                Poll::<()>::Pending
+            });
+
+            assert_eq!(block_on(poll_once(join_all([future]))), None);
+            assert_eq!(Rc::strong_count(&permit), 1);
+        }
+
+        drop(wakers);
+        waking.join().unwrap();
+    }
 
     #[test]
     fn a_wrapped_future_is_polled_only_after_its_own_wake_up() {
