@@ -31,7 +31,7 @@ const PROBLEMS_PER_CODE_MAX: usize = 10;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Outages {
     offline_boards: Vec<String>,
-    is_cut_off: bool,
+    pub(super) is_cut_off: bool,
     is_leaderless: bool,
 }
 

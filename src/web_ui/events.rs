@@ -409,8 +409,11 @@ impl EventStream<'_, '_> {
         self.backpressure.wait().await;
 
         let events = encode_events(self.devices.drain(self.api));
-        self.sent_at = Instant::now();
-        Ok(self.exchange.chunk(events.as_bytes()).await?)
+        if !events.is_empty() {
+            self.sent_at = Instant::now();
+            self.exchange.chunk(events.as_bytes()).await?;
+        }
+        Ok(())
     }
 
     /// Sends all services, and starts watching for later changes.

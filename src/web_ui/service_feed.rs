@@ -71,7 +71,8 @@ impl ServiceFeed {
     pub(super) fn set_boards(&mut self, boards: &Rc<BoardsSnapshot>, outages: &Outages) -> bool {
         self.boards = boards.clone();
         if self.outages == *outages {
-            return false;
+            // `changed` probes too, but frequent other events cancel its probes.
+            return outages.is_cut_off;
         }
 
         self.outages = outages.clone();

@@ -4,10 +4,11 @@
 //! cross-site request forgery (CSRF), in the header `Solder-Token`.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use serde_json::Value;
-use test_support::Server;
 use test_support::http::{Connection, Request, Response, Stream};
+use test_support::{Server, wait};
 
 /// Sends the same headers with each request: a session cookie, a CSRF token, both or neither. It
 /// does not store cookies. To log it in, pass the header `Cookie` to `with_header`.
@@ -82,5 +83,25 @@ impl WebUiClient {
 
     fn request<'a>(&'a self, path: &'a str) -> Request<'a> {
         Request { headers: &self.headers, ..Request::get(path) }
+    }
+}
+
+/// Opens the event stream for the parts that `show` lists.
+pub(super) fn open_events(server: &Server, show: &str, headers: &[(String, String)]) -> Stream {
+    let path = format!("/page/events?show={show}");
+    let request = Request { headers, ..Request::get(&path) };
+    Stream::open(Connection::open(server.address()).unwrap(), &request).unwrap()
+}
+
+/// Returns the data of the next event with this name.
+pub(super) fn next_event(events: &mut Stream, name: &str) -> Value {
+    let mut next_line = || String::from_utf8(events.message().unwrap().unwrap()).unwrap();
+    let started = Instant::now();
+    loop {
+        let line = next_line();
+        assert!(started.elapsed() < wait::TIMEOUT, "no event {name:?} has arrived");
+        if line == format!("event: {name}") {
+            return serde_json::from_str(&next_line()["data: ".len()..]).unwrap();
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the web UI against real servers.
 //!
-//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `requests`,
+//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `busy_stream`, `requests`,
 //! `rule_requests`, `service_events` and `sessions` send the web UI's HTTP requests without a
 //! browser.
 
@@ -13,6 +13,7 @@ mod handlers;
 
 // Tests.
 mod boards;
+mod busy_stream;
 mod commands;
 mod conditions;
 mod devices;

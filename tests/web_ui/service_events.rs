@@ -4,35 +4,14 @@ use std::net::Shutdown;
 use std::time::Duration;
 use std::{fs, thread};
 
-use std::time::Instant;
-
 use serde_json::{Value, json};
 use test_support::Server;
-use test_support::http::{Connection, Request, Stream};
-use test_support::wait;
+use test_support::http::{Connection, Stream};
 
+use super::client::{next_event, open_events};
 use super::fixtures::{delete, put};
 
 const ADDRESS: &str = "127.0.0.2:81";
-
-fn open_events(server: &Server, show: &str, headers: &[(String, String)]) -> Stream {
-    let path = format!("/page/events?show={show}");
-    let request = Request { headers, ..Request::get(&path) };
-    Stream::open(Connection::open(server.address()).unwrap(), &request).unwrap()
-}
-
-/// Returns the data of the next event with this name.
-fn next_event(events: &mut Stream, name: &str) -> Value {
-    let mut next_line = || String::from_utf8(events.message().unwrap().unwrap()).unwrap();
-    let started = Instant::now();
-    loop {
-        let line = next_line();
-        assert!(started.elapsed() < wait::TIMEOUT, "no event {name:?} has arrived");
-        if line == format!("event: {name}") {
-            return serde_json::from_str(&next_line()["data: ".len()..]).unwrap();
-        }
-    }
-}
 
 /// Summarizes the next `services` event, as in `web/nas healthy` or `web/nas removed`.
 fn next_instances(events: &mut Stream) -> Vec<String> {

@@ -215,8 +215,14 @@ impl DeviceFeed {
         let mut changed = source.subscription.take_changes();
         source.update_limit_inputs(&mut changed);
 
+        // An empty event would reveal when a device changes that the client may not read.
+        let items = source.items(api, &changed);
+        if items.is_empty() {
+            return Vec::new();
+        }
+
         let is_full_list = false;
-        split_into_events(&source.items(api, &changed), is_full_list)
+        split_into_events(&items, is_full_list)
     }
 }
 
