@@ -140,6 +140,25 @@ fn removed_device_disappears_even_if_it_has_the_focus() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn name_of_a_removed_device_is_not_saved() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    add_hall_outputs(&server, &["fan", "lamp"]);
+    browser.open(&server, "");
+    browser.click("[data-id='hall/lamp details']");
+    browser.click_button("Name and room");
+    browser.type_text("#label-name", "Reading lamp");
+
+    list_devices(&server, "hall", &["fan"], "GPIO17");
+    browser.wait_for_text("dialog", "This device no longer exists");
+    browser.click_button("Save");
+
+    browser.wait_for_text("dialog form", "Not saved");
+    assert_eq!(get(&server, "devices/hall/lamp/label"), None);
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn failed_device_shows_its_error_instead_of_a_switch() {
     let mut browser = Browser::start();
     let server = Server::new().started();

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use test_support::Server;
 use test_support::client::b64;
 
-use super::browser::{Browser, DESKTOP, button, element, elements};
+use super::browser::{Browser, DESKTOP, Key, button, element, elements};
 use super::fixtures::{KITCHEN_LAMP, enable_auth, post, put, start_as_kitchen};
 use super::login::{create_token, log_in};
 
@@ -48,6 +48,23 @@ fn editor_is_in_the_window_for_every_key_of_a_long_list() {
         let is_visible = format!("{bounds}.top >= 0 && {bounds}.bottom <= innerHeight");
         assert_eq!(browser.eval(&is_visible), true, "key {number}");
     }
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn keyboard_reaches_the_editor_without_passing_the_other_keys() {
+    let server = Server::new().started();
+    put(&server, "first", "1");
+    put(&server, "second", "2");
+    let mut browser = open_on_desktop(&server);
+    wait_for_names(&mut browser, "first second");
+
+    browser.focus(".key[title=first]");
+    browser.press(Key::ENTER);
+    browser.wait_until(&format!("{}.value === '1'", element(EDITOR)));
+    browser.press(Key::TAB);
+
+    assert!(browser.has_focus(EDITOR));
 }
 
 #[test]

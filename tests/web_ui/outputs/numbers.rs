@@ -49,6 +49,20 @@ fn set_point_comes_first_and_quick_taps_add_up() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn screen_reader_gets_a_stepped_value_only_while_it_is_true() {
+    let mut dialog = open_thermostat();
+    let spoken = format!("{}.textContent", element("dialog .virtual-number > .hidden"));
+
+    dialog.browser.click("dialog [aria-label^=Raise]");
+    wait_for_value(&dialog.server, TARGET, "20.1");
+    assert_eq!(dialog.browser.eval(&spoken), "20.1 °C");
+
+    assert_eq!(send(&dialog.server, "PUT", "/devices/house/target", "18").status, 200);
+    dialog.browser.wait_until(&format!("{spoken} === ''"));
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn typed_value_survives_updates_and_reverts_if_it_is_rejected() {
     let mut dialog = open_thermostat();
 
