@@ -61,6 +61,7 @@ pub enum SizeStyle {
 /// Formats a size such as `20 kB` or `3.4 MB`, in the decimal units that disk vendors use.
 pub fn format_size(bytes: u64, style: SizeStyle) -> String {
     let (mut unit, next_unit_at) = match style {
+        SizeStyle::Plain if bytes == 1 => return "1 byte".to_owned(),
         SizeStyle::Plain => ("bytes", 999.5),
         SizeStyle::Etcdctl => ("B", 1000.0),
     };
@@ -144,6 +145,7 @@ mod tests {
     fn formats_sizes_in_both_styles() {
         for (bytes, plain, etcdctl) in [
             (0, "0 bytes", "0 B"),
+            (1, "1 byte", "1 B"),
             (999, "999 bytes", "999 B"),
             (1000, "1.0 kB", "1.0 kB"),
             (9949, "9.9 kB", "9.9 kB"),
