@@ -57,6 +57,28 @@ fn second_tap_on_a_switch_takes_back_an_on_that_is_still_in_flight() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn second_tap_takes_back_an_on_that_has_a_response_but_no_report() {
+    let mut browser = Browser::start();
+    let server = start_with_dimmer();
+    browser.open(&server, "home");
+    browser.wait_for(KITCHEN_LAMP);
+    browser.intercept("/page/device", false);
+
+    let lamp = element(KITCHEN_LAMP);
+    browser.eval(&format!(
+        "(async () => {{
+            {lamp}.click();
+            while (!responseCount || {lamp}.ariaBusy) await new Promise(requestAnimationFrame);
+            {lamp}.click();
+        }})()"
+    ));
+    browser.wait_until("responseCount === 2");
+
+    assert_eq!(browser.eval("sent.map(body => JSON.parse(body).value)"), json!(["on", "off"]));
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn hiding_the_tab_just_after_a_tap_does_not_lose_the_command() {
     let mut browser = Browser::start();
     let server = start_with_dimmer();

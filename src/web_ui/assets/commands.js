@@ -43,6 +43,8 @@ class Command {
     /** @type {Promise<Response> | undefined} The device's last request, until its response. */
     this.inFlight = lastCommands.get(id)?.inFlight;
 
+    /** The model replaces this object with the device's next report. */
+    this.deviceBefore = model.devices.get(id);
     this.tappedAtMs = Date.now();
     this.respondedAtMs = Infinity;
     this.isReported = false;
@@ -147,9 +149,16 @@ export function isBusy({ id, wanted }) {
   return command.sinceResponseMs < (awaitsReport ? REPORT_DELAY_MS : 0);
 }
 
-/** @param {Device} device */
+/**
+ * Returns whether the last command is an "on" whose effect the page does not show yet.
+ * @param {Device} device
+ */
 export function isSwitchingOn(device) {
-  return isBusy(device) && lastCommands.get(device.id)?.request.value === "on";
+  const command = lastCommands.get(device.id);
+  if (command?.request.value !== "on" || command.error) return false;
+
+  const isUnreported = model.devices.get(device.id) === command.deviceBefore;
+  return isBusy(device) || (isUnreported && command.sinceResponseMs < REPORT_DELAY_MS);
 }
 
 /** @param {string} text */
