@@ -262,10 +262,11 @@ fn keys_that_change_during_a_reconnect_are_loaded_again() {
 
 #[test]
 #[ignore = "needs chromium"]
-fn board_without_a_quorum_marks_its_keys_but_switches_its_devices() {
+fn board_without_a_quorum_marks_its_data_but_switches_its_devices() {
     let mut browser = Browser::start();
     let mut cluster = start_three_boards();
     cluster.put("m1", "config", "value");
+    cluster.put("m1", "services/db/nas", r#"{"addresses": ["127.0.0.3"], "healthy": false}"#);
     browser.set_width(DESKTOP);
     browser.open(cluster.server("m1"), "keys");
     browser.click(".key[title=config]");
@@ -275,6 +276,10 @@ fn board_without_a_quorum_marks_its_keys_but_switches_its_devices() {
     cluster.kill("m2");
     browser.wait_until(&shows("m1 is cut off"));
     browser.wait_until(&in_view(&format!("{ACTING_CONTROLS}.length === 0")));
+
+    // The board cannot learn that a service has recovered.
+    browser.go_to("services");
+    browser.wait_until(&shows("Last known: Down on nas"));
 
     browser.go_to("home");
     browser.click("[data-id='m1/lamp details']");

@@ -7,7 +7,7 @@ import { byText, formatTimestamp, parseTime, plural } from "./format.js";
 import { every, query } from "./queries.js";
 import { listFilter } from "./search.js";
 import { apiAction, apiGet, canWrite, session, toHex } from "./server.js";
-import { allServices, downServiceNames, isDown, lastKnown, model } from "./state.js";
+import { allServices, downServiceNames, isCutOff, isDown, lastKnown, model } from "./state.js";
 
 /** With more services than this, the search field appears. */
 const SERVICES_UNFILTERED_MAX = 1;
@@ -34,6 +34,9 @@ function describeInstance(instance) {
   return [bidi`Down on ${board}`, downAt && ` since ${formatTimestamp(downAt)}`, bidi`: ${error || "the health check failed"}`];
 }
 
+/** A board that is cut off knows only which instances respond to its own probes. */
+const instanceStatus = (instance) => lastKnown(describeInstance(instance), isCutOff() && !instance.responds);
+
 const propertyList = (entries) => el("dl", { class: "properties" }, entries.map(([name, value]) => el("div", {}, el("dt", {}, isolate(name)), el("dd", {}, isolate(value)))));
 
 function checkList(checks) {
@@ -56,7 +59,7 @@ function openInstanceDialog({ name, service, board, id }) {
     syncChildren(checks, result.isCurrent && result.data && cached("checks", result.data, () => checkList(result.data.checks)));
     const entries = Object.entries(instance.meta ?? {});
     syncChildren(metadata, cached("metadata", entries, () => (entries.length ? propertyList(entries) : mutedLine("None"))));
-    return { title, subtitle: lastKnown(describeInstance(instance)) };
+    return { title, subtitle: instanceStatus(instance) };
   };
   openDialog({ content, render });
 }
@@ -83,7 +86,7 @@ function instanceButtons(instance) {
 function instanceRow(instance) {
   const { service, id, singleton, tags, state } = instance;
   const title = id !== service && !singleton && el("p", {}, isolate(id));
-  const health = el("p", { class: isDown(instance) ? "error" : "muted" }, icon(isDown(instance) ? "error" : state === "healthy" ? "good" : "info"), lastKnown(describeInstance(instance)));
+  const health = el("p", { class: isDown(instance) ? "error" : "muted" }, icon(isDown(instance) ? "error" : state === "healthy" ? "good" : "info"), instanceStatus(instance));
   const pills = tags.length && mutedLine(tags.map((tag) => el("bdi", { class: "pill" }, tag)));
   return el("li", { "data-health": state }, el("div", { class: "grow" }, title, health, pills), serviceAddress(instance), instanceButtons(instance));
 }
@@ -104,7 +107,7 @@ function servicesTitle(count, down, drained, degraded) {
 
 function servicesIntro(count, down, drained, degraded, message) {
   if (message) return sectionIntro("Cannot show services", errorText({ message }));
-  if (count || down.length) return sectionIntro(lastKnown(servicesTitle(count, down, drained, degraded)), "A .local name works on the local network. A .solder.internal name needs a resolver that forwards it to Solder.");
+  if (count || down.length) return sectionIntro(lastKnown(servicesTitle(count, down, drained, degraded), isCutOff()), "A .local name works on the local network. A .solder.internal name needs a resolver that forwards it to Solder.");
   return sectionIntro("No services yet", "Register a program as a service, so that clients can find it by name. Run this on the program’s board:", copyBlock("solder service add web --port 8080 --check /health"));
 }
 
@@ -125,12 +128,12 @@ export const servicesSection = {
     const degraded = all.filter(({ state, instances }) => state === "healthy" && instances.some(isDown)).map(({ name }) => name);
     const summary = [all.length, downServiceNames(), drained, degraded, model.denied.services];
     const singletons = model.downSingletons.map((condition) => this.cached(`singleton ${condition.subject}`, condition, () => singletonView(condition)));
-    syncChildren(this.intro, this.cached("intro", [summary, model.outdatedSince], () => servicesIntro(...summary)), singletons);
+    syncChildren(this.intro, this.cached("intro", [summary, model.outdatedSince, isCutOff()], () => servicesIntro(...summary)), singletons);
 
     const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ({ name, instances }) => [name, ...instances.flatMap((it) => [it.board, it.id, it.place, isDown(it) ? "down" : it.state, ...it.names, ...it.tags])]);
     found.sort(byText(({ key, state }) => `${state === "down" ? 0 : 1}${key}`));
     const rows = found.map((service) => {
-      const inputs = [service, model.cluster.hasLeader, model.outdatedSince, session.limits, new Date().toDateString()];
+      const inputs = [service, model.cluster.hasLeader, isCutOff(), model.outdatedSince, session.limits, new Date().toDateString()];
       return this.cached(`service ${service.key}`, inputs, () => serviceRow(service));
     });
     syncChildren(this.list, rows);

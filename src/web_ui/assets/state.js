@@ -170,7 +170,7 @@ export const isOutdated = (device) => Boolean(model.outdatedSince) || device.hea
 export const isCutOff = () => !model.cluster.hasLeader || allBoards().some(({ isHere, isStale }) => isHere && isStale);
 
 /** Marks a text that was true when the model was last current. */
-export const lastKnown = (text) => (model.outdatedSince ? ["Last known: ", text] : text);
+export const lastKnown = (text, isOld = false) => (model.outdatedSince || isOld ? ["Last known: ", text] : text);
 
 export const findCondition = (code) => model.cluster.conditions.find((condition) => condition.code === code);
 
