@@ -99,9 +99,9 @@ export function openAddPhone() {
   const guests = guestTokens();
   const name = textInput({ id: "token-name", value: "phone", required: true });
   const rights = selectInput("token-rights", [
-    ["all", "Everything"],
     ["switch", "Switch devices"],
     ["read", "Read-only"],
+    ["all", "Everything"],
     ...Object.keys(guests).map((id) => [id, `Switch only ${id}`]),
   ]);
   const submit = async () => {
@@ -111,7 +111,7 @@ export function openAddPhone() {
     openLoginCode(tokenName, page, await qrCode(page));
   };
   const fields = [labelled("Name of the access token", name), labelled("Permissions", rights)];
-  openForm({ heading: () => ({ title: "Connect a phone" }), fields, action: "Show QR code", submit });
+  openForm({ heading: () => ({ title: "Connect a phone", subtitle: "Its access lasts until you revoke it." }), fields, action: "Show QR code", submit });
 }
 
 function openLoginCode(tokenName, url, picture) {
