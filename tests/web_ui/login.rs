@@ -48,6 +48,38 @@ fn wait_until_logged_in_as_phone(browser: &mut Browser) {
     browser.wait_until(&format!("{}.innerText === 'kitchen, as phone'", element(".identity")));
 }
 
+/// A code for another board carries the rights of the login that has fetched it.
+#[test]
+#[ignore = "needs chromium"]
+fn next_login_in_a_tab_gets_no_codes_of_the_previous_login() {
+    let mut browser = Browser::start();
+    let server = start_kitchen_with_https();
+    let code = create_phone_token(&server);
+    browser.open_url(&format!("https://{}/", server.address()));
+
+    // Only the first login gets a code. The board itself stands in for another board.
+    browser.eval(
+        "{
+            const send = fetch;
+            window.pages = [{ board: 'kitchen', url: '/#phone.code' }];
+            window.fetch = async (url, options) => url.startsWith('/page/onward')
+                ? Response.json({ pages: pages.splice(0) })
+                : send(url, options);
+        }",
+    );
+    browser.eval(&format!("location.hash = {code:?}"));
+    wait_until_logged_in_as_phone(&mut browser);
+    browser.go_to("boards");
+    browser.wait_for_text("main", "Sign in on kitchen too");
+
+    let guest = create_token(&server, json!({"name": "guest", "read_only": true}));
+    browser.eval(&format!("location.hash = {}", guest["code"]));
+    browser.wait_for_text(".identity", "as guest");
+    browser.go_to("boards");
+
+    assert!(!browser.wait_for_text("main", "kitchen").contains("Sign in on"));
+}
+
 #[test]
 #[ignore = "needs chromium"]
 fn login_link_gives_a_phone_access_until_its_token_is_revoked() {

@@ -10,13 +10,22 @@ const CODE_REFRESH_MS = 12 * 3600000;
 export let failoverTargets = [];
 let codesFetchedMs = 0;
 let codesFetchedFor = "";
+let loginCount = 0;
+
+/** A code has the rights of the login that has fetched it, so the next login must not get it. */
+export function forgetFailoverTargets() {
+  [failoverTargets, codesFetchedMs] = [[], 0];
+  loginCount++;
+}
 
 /** Fetches new codes if they are old or the set of online boards has changed. A board loses its codes when it restarts. */
 export async function refreshFailoverTargets(boards) {
   const online = boards.filter(({ state }) => state !== "away").map(({ id }) => id).join();
   if (online === codesFetchedFor && Date.now() - codesFetchedMs < CODE_REFRESH_MS) return;
   [codesFetchedMs, codesFetchedFor] = [Date.now(), online];
-  failoverTargets = (await apiGet("onward").catch(() => ({ pages: failoverTargets }))).pages;
+  const login = loginCount;
+  const { pages } = await apiGet("onward").catch(() => ({ pages: failoverTargets }));
+  if (login === loginCount) failoverTargets = pages;
   scheduleRender();
 }
 

@@ -4,7 +4,7 @@ import { boardsSection } from "./boards.js";
 import { conditionAdvice } from "./conditions.js";
 import { closeDialogs, dismissToast, renderDialogs, topLayer } from "./dialogs.js";
 import { bidi, buttonRow, el, errorText, icon, isolate, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, submitForm, textInput } from "./dom.js";
-import { failoverTargets, findReachableTarget, refreshFailoverTargets } from "./failover.js";
+import { failoverTargets, findReachableTarget, forgetFailoverTargets, refreshFailoverTargets } from "./failover.js";
 import { formatTime } from "./format.js";
 import { homeSection } from "./home.js";
 import { keysSection } from "./keys.js";
@@ -163,6 +163,7 @@ function signOut() {
   unsubscribe();
   [isSignedOut, isLoaded, renderedStatus] = [true, false, ""];
   model.queries.clear();
+  forgetFailoverTargets();
   closeDialogs({ keepsDrafts: false });
   dismissToast();
 }
@@ -184,7 +185,7 @@ function showSignIn(error) {
     el("p", { class: error ? "error" : "muted", role: "alert" }, error ? errorText(error) : "This browser is not signed in, or its access has expired or was revoked."),
     // A complete command would give a guest other permissions than before.
     !error && el("p", {}, prose("Scan a QR code from the cluster’s owner, who creates it under Boards on a connected phone, or with `solder access new` on a board.")),
-    !error && el("p", {}, "To renew a guest’s access, the owner repeats the whole command that created it. With only a name, a token may do everything, for ever."),
+    !error && el("p", {}, "To renew a guest’s access, the owner repeats the whole command that created it. With only a name, a token may do everything. A token from the web UI never expires."),
     codeForm,
     el("details", {}, el("summary", {}, "Sign in with a name and password"), userForm),
   ];
