@@ -192,6 +192,8 @@ impl Publication {
             Wakeup::LeaderChanged => {
                 self.has_leader = !self.has_leader;
                 self.publisher.retry_now();
+                // The board may have reconnected because it has just got an address.
+                self.board.next_read = Instant::now();
             }
             Wakeup::DrainsChanged => self.is_outdated = true,
             Wakeup::Due => {}

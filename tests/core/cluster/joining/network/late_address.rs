@@ -90,6 +90,29 @@ fn a_new_board_publishes_its_address_when_it_arrives() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn a_member_never_publishes_its_services_at_the_loopback_address() {
+    let mut lan = LanFixture::with_boards(2);
+    let url = lan.start_first_board_and_invite(&[]);
+    lan.join(1, &url);
+    lan.cli(1).retry("service add web --port 80 --check off");
+    lan.kill(1);
+    disconnect(&lan, 1);
+    lan.spawn(1);
+    wait::until("the service runs", || {
+        lan.http_get(1, "/v1/agent/services").is_ok_and(|response| response.text().contains("web"))
+    });
+
+    lan.net().plug(1);
+    lan.move_board(1, Ipv4Addr::new(10, 77, 0, 9));
+
+    lan.cli(0).wait_for("service resolve web", |stdout| stdout.trim() == "10.77.0.9:80");
+    let history = lan.cli(0).ok("history services/web/n2");
+    assert_contains(&history, "10.77.0.9");
+    assert!(!history.contains("127.0.0.1"), "{history}");
+}
+
+#[test]
 #[ignore = "needs root and curl"]
 fn members_that_restart_without_addresses_get_certificates_for_their_new_addresses() {
     let mut lan = LanFixture::with_boards(3);
