@@ -41,14 +41,14 @@ fn token_gets_only_keep_alives_while_a_hidden_device_changes() {
     let token = fs::read_to_string(file).unwrap();
     let headers = [("Authorization".into(), format!("Bearer {}", token.trim()))];
     let mut events = open_events(&server, "devices", &headers);
-
     next_event(&mut events, "alive");
 
     while_toggling(&server, || {
         let lines = iter::from_fn(|| events.message().unwrap());
-        for name in lines.filter(|line| line.starts_with(b"event: ")).take(2) {
-            assert_eq!(String::from_utf8(name).unwrap(), "event: alive");
-        }
+        let names = lines
+            .map(|line| String::from_utf8(line).unwrap())
+            .filter(|line| line.starts_with("event: "));
+        assert_eq!(Vec::from_iter(names.take(2)), ["event: alive"; 2]);
     });
 }
 

@@ -43,8 +43,6 @@ class Command {
     /** @type {Promise<Response> | undefined} The device's last request, until its response. */
     this.inFlight = lastCommands.get(id)?.inFlight;
 
-    /** The model replaces this object with the device's next report. */
-    this.deviceBefore = model.devices.get(id);
     this.tappedAtMs = Date.now();
     this.respondedAtMs = Infinity;
     this.isReported = false;
@@ -150,15 +148,14 @@ export function isBusy({ id, wanted }) {
 }
 
 /**
- * Returns whether the last command is an "on" whose effect the page does not show yet.
+ * Returns whether the last command is an "on" whose effect the page may not show yet.
  * @param {Device} device
  */
-export function isSwitchingOn(device) {
-  const command = lastCommands.get(device.id);
-  if (command?.request.value !== "on" || command.error) return false;
+export function isSwitchingOn({ id }) {
+  const command = lastCommands.get(id);
+  if (!command || command.error) return false;
 
-  const isUnreported = model.devices.get(device.id) === command.deviceBefore;
-  return isBusy(device) || (isUnreported && command.sinceResponseMs < REPORT_DELAY_MS);
+  return command.request.value === "on" && command.sinceResponseMs < REPORT_DELAY_MS;
 }
 
 /** @param {string} text */
