@@ -20,6 +20,21 @@ fn list_gives_a_short_lifetime_in_minutes() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn new_phone_may_only_switch_devices_by_default() {
+    let mut browser = Browser::start();
+    let server = Server::new().started();
+    browser.open(&server, "boards");
+
+    browser.click_button("Add");
+    browser.click_button("Show QR code");
+    browser.wait_for("dialog .qr");
+
+    let list = post(&server, "/v3/cluster/access/list", &json!({}));
+    assert_eq!(list["accesses"][0]["switch_devices"], true, "{list}");
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn double_tap_does_not_answer_the_question_of_revoke() {
     let mut browser = Browser::start();
     let server = Server::new().started();
