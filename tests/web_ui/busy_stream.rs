@@ -2,11 +2,11 @@
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
-use std::{fs, iter, thread};
+use std::{iter, thread};
 
 use test_support::{Cluster, Server, wait};
 
-use super::client::{next_event, open_events};
+use super::client::{guest_headers, next_event, open_events};
 use super::fixtures::send;
 use crate::devices::fixture::set_config;
 
@@ -34,12 +34,7 @@ fn while_toggling(server: &Server, test: impl FnOnce() + Send) {
 fn token_gets_only_keep_alives_while_a_hidden_device_changes() {
     let server = Server::new().args(["--name=hall"]).config(CONFIG).started();
     server.cli().retry("gpio set busy on");
-    let file = server.path("token");
-    server
-        .cli()
-        .ok(format!("access new guest --device hall/quiet --token-file {}", file.display()));
-    let token = fs::read_to_string(file).unwrap();
-    let headers = [("Authorization".into(), format!("Bearer {}", token.trim()))];
+    let headers = guest_headers(&server, "--device hall/quiet");
     let mut events = open_events(&server, "devices", &headers);
     next_event(&mut events, "alive");
 

@@ -3,6 +3,7 @@
 //! The web UI's endpoints are under `/page/`. A request that changes data needs a token against
 //! cross-site request forgery (CSRF), in the header `Solder-Token`.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -84,6 +85,15 @@ impl WebUiClient {
     fn request<'a>(&'a self, path: &'a str) -> Request<'a> {
         Request { headers: &self.headers, ..Request::get(path) }
     }
+}
+
+/// Creates the access token `guest` with these flags, and returns its header.
+pub(super) fn guest_headers(server: &Server, flags: &str) -> [(String, String); 1] {
+    let file = server.path("token");
+    server.cli().ok(format!("access new guest {flags} --token-file {}", file.display()));
+
+    let token = fs::read_to_string(file).unwrap();
+    [("Authorization".into(), format!("Bearer {}", token.trim()))]
 }
 
 /// Opens the event stream for the parts that `show` lists.

@@ -57,7 +57,7 @@ fn next_login_in_a_tab_gets_no_codes_of_the_previous_login() {
     let code = create_phone_token(&server);
     browser.open_url(&format!("https://{}/", server.address()));
 
-    // Only the first login gets a code. The board itself stands in for another board.
+    // Only the first login gets a code. It names this board, because there is no other.
     browser.eval(
         "{
             const send = fetch;

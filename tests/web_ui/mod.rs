@@ -1,8 +1,8 @@
 //! Tests the web UI against real servers.
 //!
-//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `busy_stream`, `requests`,
-//! `rule_requests`, `service_events` and `sessions` send the web UI's HTTP requests without a
-//! browser.
+//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `busy_stream`,
+//! `requests`, `rule_requests`, `service_events` and `sessions` send the web UI's HTTP requests
+//! without a browser.
 
 // Helpers.
 mod browser;

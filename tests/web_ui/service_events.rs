@@ -1,14 +1,14 @@
 //! Tests what the web UI's event stream says about services.
 
 use std::net::Shutdown;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use serde_json::{Value, json};
 use test_support::Server;
 use test_support::http::{Connection, Stream};
 
-use super::client::{next_event, open_events};
+use super::client::{guest_headers, next_event, open_events};
 use super::fixtures::{delete, put};
 
 const ADDRESS: &str = "127.0.0.2:81";
@@ -34,10 +34,7 @@ fn start_server() -> Server {
 
 /// Returns the header of a token that may read only the service `web`.
 fn web_token(server: &Server) -> [(String, String); 1] {
-    let file = server.path("token");
-    let rights = "--read-only --prefix services/web/";
-    server.cli().ok(format!("access new guest {rights} --token-file {}", file.display()));
-    [("Authorization".into(), format!("Bearer {}", fs::read_to_string(file).unwrap().trim()))]
+    guest_headers(server, "--read-only --prefix services/web/")
 }
 
 #[test]

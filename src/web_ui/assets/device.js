@@ -86,7 +86,7 @@ function deviceControl(device, className, picture) {
     return el("span", { class: "buttons" }, commandButton(device, "Off", "off"), commandButton(device, "On", "on"));
   }
   const attributes = { class: className, role: "switch", "data-id": device.id, "aria-label": accessibleName(device), "aria-checked": String(device.isOn) };
-  // A second tap takes back an "on" that is still in flight. An impatient second tap must not take back an "off".
+  // A second tap takes back an "on" that the switch may not show yet. An impatient second tap must not take back an "off".
   const onclick = () => sendOrQueue(device, device.isOn || isSwitchingOn(device) ? "off" : "on");
   return el("button", { ...attributes, "aria-busy": isBusy(device) && "true", disabled: !canSwitch(device), onclick }, picture, el("span", { class: "rocker" }));
 }

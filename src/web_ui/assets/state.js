@@ -169,7 +169,7 @@ export const isOutdated = (device) => Boolean(model.outdatedSince) || device.hea
 /** Whether the board that serves the web UI may lack the cluster's latest changes. */
 export const isCutOff = () => !model.cluster.hasLeader || allBoards().some(({ isHere, isStale }) => isHere && isStale);
 
-/** Marks a text that was true when the model was last current. */
+/** Marks a text as old if the model is outdated, or if the caller sets `isOld`. */
 export const lastKnown = (text, isOld = false) => (model.outdatedSince || isOld ? ["Last known: ", text] : text);
 
 export const findCondition = (code) => model.cluster.conditions.find((condition) => condition.code === code);
