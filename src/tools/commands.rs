@@ -58,11 +58,14 @@ enum ToolsCommand {
     /// Load keys from an export, or from a .env, JSON or TOML file
     ///
     /// With --prefix, the file is another program's configuration: a .env file, JSON, TOML, a
-    /// directory, or the output of 'consul kv export'. Values stay as typed. In a .env file, a
-    /// variable such as $HOME is an error unless it is in single quotes. Nested names are joined
-    /// with '/'. A list is one JSON value, unless it holds tables, which are numbered from 0. A
-    /// null, an empty table and a hidden file get no key. Consul's keys keep their names if all of
-    /// them start with the prefix.
+    /// directory, or the output of 'consul kv export'. Numbers stay as typed. Nested names are
+    /// joined with '/'. A list is one JSON value, unless it holds tables, which are numbered
+    /// from 0. A null, an empty table and a hidden file get no key. Consul's keys keep their names
+    /// if all of them start with the prefix.
+    ///
+    /// In a .env file, ${NAME} and ${NAME:-default} read an earlier line, never the environment,
+    /// and the last line for a name wins. What python-dotenv and Docker Compose read differently,
+    /// such as $NAME, is an error. Single quotes keep a $.
     ///
     /// Solder checks the whole file first, and writes only the keys that differ. Up to 128 changes
     /// and 1.5 MiB are applied atomically. An import never changes a key outside the file's prefix,

@@ -55,7 +55,7 @@ export ZIP=007
 VERSION = 1.10 # a comment
 
 URL=http://nas/#top?a=b
-HASH=$2y$10$abc
+HASH='$2y$10$abc'
 EMPTY=
 QUOTED="a \"b\" #c\n"
 LITERAL='${HOME} \n'  # kept
@@ -86,6 +86,56 @@ two"
         fixture.assert_imports(name, &expected);
         fixture.cli().ok("del app/ --prefix");
     }
+}
+
+/// python-dotenv and Docker Compose both give these values.
+#[test]
+fn expands_variables_from_earlier_lines_of_an_env_file() {
+    const FILE: &str = r#"HOST=nas
+URL=db://${HOST}:${PORT:-5432}/${HOST:-other}
+HOST=attic
+HOST="${HOST}.local"
+TEXT='$HOST'
+COPY=${TEXT} costs 5$ or $5
+ESCAPES="a\tb \d \\${HOST}"
+APOSTROPHE='it\'s'
+"#;
+    let fixture = Fixture::new();
+    fixture.write(".env", FILE);
+    fixture.assert_imports(
+        ".env",
+        &[
+            ("HOST", "attic.local"),
+            ("URL", "db://nas:5432/nas"),
+            ("TEXT", "$HOST"),
+            ("COPY", "$HOST costs 5$ or $5"),
+            ("ESCAPES", "a\tb \\d \\attic.local"),
+            ("APOSTROPHE", "it's"),
+        ],
+    );
+
+    fixture.write("home.env", "A=${HOME:-unset}\nB='${HOME}'\n");
+    let cli = fixture.cli().env("HOME", "/home/pi");
+    assert_message("single quotes", &cli.run("import home.env --prefix app/").stderr);
+    assert_eq!(stored_value(&fixture.server, "app/A").unwrap(), "unset");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_long_list_needs_little_memory() {
+    let fixture = Fixture::new();
+    let items = vec!["1"; 600_000].join(",");
+    fixture.write("a.json", format!(r#"{{"list": [{items}]}}"#));
+    fixture.write("a.toml", format!("list = [{items}]"));
+    fixture.write("consul.json", format!(r#"[{{"key": "a", "flags": [{items}]}}]"#));
+
+    let shell = fixture.cli().shell();
+    let import =
+        |arguments| shell.run([format!("ulimit -d 40000; solder import {arguments}").as_str()]);
+    assert!(import("a.json --prefix app/").is_success());
+    assert_contains(&import("a.toml --prefix app/").stderr, "--allow-large-file");
+    assert_contains(&import("a.toml").stderr, "--allow-large-file");
+    assert_contains(&import("consul.json --prefix app/").stderr, "--allow-large-file");
 }
 
 #[test]
@@ -186,13 +236,23 @@ fn names_the_cause_of_an_unclear_file() {
     let export = export_file("app/", &[("app/a", "1")]);
     let deep = format!("{}1{}", r#"{"a":"#.repeat(5000), "}".repeat(5000));
 
+    let doubling = format!("A=secret\n{}", "A=${A}${A}\n".repeat(64));
+
     for (name, content) in [
         ("empty.env", "# nothing\n"),
-        ("twice.env", "A=1\nA=2\n"),
-        ("variable.env", "A=1\nB=${A}/secret\n"),
+        ("variable.env", "A=1\nB=${HOME}/secret\n"),
+        ("password.env", "A=my$secret\n"),
+        ("dollars.env", "A=secret$$\n"),
+        ("nested.env", "A=1\nB=${C:-${A}}\n"),
+        ("default.env", "A=\nB=${A:-secret}\n"),
+        ("single-quoted.env", "A=1\nB='${A}/secret'\n"),
+        ("share.env", r"A='\\nas\secret'"),
+        ("comment.env", "A= # secret\n"),
+        ("backticks.env", "A=`{\nsecret}`\n"),
+        ("doubling.env", &doubling),
         ("variable", "B=\"$HOME/secret\"\n"),
-        ("backslash.env", "A=\"C:\\temp\\secret\"\n"),
-        ("backslash", "A=\"C:\\temp\"\n"),
+        ("backslash.env", "A=\"\\$secret\"\n"),
+        ("backslash", "A='\\\\nas'\n"),
         ("unclosed.env", "A=1\nB='secret\nC=3\n"),
         ("after-quote.env", "A=\"a\"secret\n"),
         ("curly.env", "A=“secret”\n"),

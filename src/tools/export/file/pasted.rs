@@ -37,6 +37,34 @@ pub(super) fn count_assignments(text: &str) -> usize {
     count
 }
 
+/// Estimates how many tokens a parser finds in a cleaned text, without the memory for parsing it.
+/// A list or a table needs more memory than other tokens, and a dot in a name opens a table.
+pub(super) fn count_tokens(text: &str) -> usize {
+    const LIST_TOKENS: usize = 8;
+    const TABLE_TOKENS: usize = 16;
+    let is_word_char = |char: char| char.is_alphanumeric() || "_-+.".contains(char);
+
+    let mut count = 0;
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        let len = match first {
+            ' ' => rest.len() - rest.trim_start_matches(' ').len(),
+            _ if is_word_char(first) => rest.len() - rest.trim_start_matches(is_word_char).len(),
+            _ => string_len(rest).unwrap_or(first.len_utf8()),
+        };
+        let token;
+        (token, rest) = rest.split_at(len);
+
+        count += match first {
+            '[' | '{' => LIST_TOKENS,
+            '"' | '\'' => 1,
+            _ if token.parse::<f64>().is_ok() => 1 + 2 * usize::from(token.contains('.')),
+            _ => 1 + TABLE_TOKENS * token.matches('.').count(),
+        };
+    }
+    count
+}
+
 /// Removes all whitespace outside of strings.
 pub(crate) fn compact(text: &str) -> String {
     let mut compacted = String::new();

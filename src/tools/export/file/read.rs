@@ -18,12 +18,25 @@ use super::{FORMAT, TextOrBase64, decode_base64, pasted};
 pub(crate) struct SizeLimit {
     pub(crate) bytes: u64,
     pub(crate) keys: usize,
+    tokens: usize,
 }
 
 impl SizeLimit {
-    /// Keeps an import within 64 MiB. The TOML parser needs about 1 KiB for each key.
-    pub(crate) const DEFAULT: SizeLimit = SizeLimit { bytes: 8 << 20, keys: 30_000 };
-    pub(crate) const NONE: SizeLimit = SizeLimit { bytes: u64::MAX, keys: usize::MAX };
+    /// Keeps an import near 64 MiB. The TOML parser needs about 1 KiB for each key, and 75 bytes
+    /// for each token.
+    pub(crate) const DEFAULT: SizeLimit =
+        SizeLimit { bytes: 8 << 20, keys: 30_000, tokens: 500_000 };
+    pub(crate) const NONE: SizeLimit =
+        SizeLimit { bytes: u64::MAX, keys: usize::MAX, tokens: usize::MAX };
+
+    /// Call this before a parser that keeps all items of a cleaned text in memory.
+    pub(crate) fn check_tokens(self, text: &str) -> Result<(), ParseError> {
+        if pasted::count_tokens(text) > self.tokens {
+            Err(ParseError::TooManyItems)
+        } else {
+            Ok(())
+        }
+    }
 }
 
 /// Besides its keys, a file assigns at most `format`, `prefix`, `keys` and `base64-keys`.
@@ -53,6 +66,11 @@ pub(crate) enum ParseError {
         SizeLimit::DEFAULT.bytes >> 20, SizeLimit::DEFAULT.keys
     )]
     TooLarge,
+    #[error(
+        "the file has too many list items, tables or lines. Make it shorter, or pass \
+         --allow-large-file if this machine has enough memory"
+    )]
+    TooManyItems,
     #[error("this is a backup. Convert it first with `solder export --backup FILE`")]
     Snapshot,
     #[error("the file is {0}")]
@@ -101,17 +119,28 @@ struct Fields<Name> {
 struct Table<Name>(Vec<(Name, TextOrBase64)>);
 
 /// Finds the line of a position in a text.
-pub(crate) struct LineIndex {
-    line_ends: Vec<usize>,
+pub(crate) struct LineIndex<'a> {
+    text: &'a [u8],
+    /// The line in which each block starts. An entry for each line could be larger than the text.
+    first_lines: Vec<usize>,
 }
 
-impl LineIndex {
-    pub(crate) fn new(text: &str) -> LineIndex {
-        LineIndex { line_ends: memchr::memchr_iter(b'\n', text.as_bytes()).collect() }
+impl LineIndex<'_> {
+    const BLOCK_BYTES: usize = 1024;
+
+    pub(crate) fn new(text: &str) -> LineIndex<'_> {
+        let mut first_lines = vec![1];
+        for (index, block) in text.as_bytes().chunks(Self::BLOCK_BYTES).enumerate() {
+            first_lines.push(first_lines[index] + memchr::memchr_iter(b'\n', block).count());
+        }
+        LineIndex { text: text.as_bytes(), first_lines }
     }
 
     pub(crate) fn line_at(&self, offset: usize) -> usize {
-        self.line_ends.partition_point(|end| *end < offset) + 1
+        let offset = offset.min(self.text.len());
+        let block = offset / Self::BLOCK_BYTES;
+        let before = &self.text[block * Self::BLOCK_BYTES..offset];
+        self.first_lines[block] + memchr::memchr_iter(b'\n', before).count()
     }
 }
 
@@ -120,7 +149,7 @@ pub(crate) fn parse(bytes: Vec<u8>, limit: SizeLimit) -> Result<ParsedFile, Pars
     let parsed = match text.trim_start().chars().next() {
         None => Err(ParseError::Empty),
         Some('{') => parse_json(&text),
-        Some(_) => parse_toml(&text),
+        Some(_) => limit.check_tokens(&text).and_then(|()| parse_toml(&text)),
     };
 
     // A syntax error would not help with a file of another kind.

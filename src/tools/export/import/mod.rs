@@ -63,7 +63,8 @@ pub(crate) struct ImportArgs {
     /// Allow rules, limits and labels for devices that do not exist yet.
     #[arg(long)]
     allow_missing_devices: bool,
-    /// Allow a file with more than 8 MiB or 30 000 keys. It can need 30 times its size in memory.
+    /// Allow a file with more than 8 MiB or 30 000 keys, or a TOML file with very long lists. It
+    /// can need 80 times its size in memory.
     #[arg(long)]
     allow_large_file: bool,
 }

@@ -20,6 +20,7 @@ struct ConsulKey {
 }
 
 pub(super) fn parse(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
+    keys.limit.check_tokens(text)?;
     let mut items: Vec<ConsulKey> =
         serde_json::from_str(text).map_err(|_| PlainError::NotAnObject)?;
 

@@ -8,8 +8,8 @@
 //!   Consul      [{"key": "a", "value": "MQ=="}]   app/a         1
 //! ```
 //!
-//! A value loses only its quotes, and is never converted to a number. What programs read in
-//! different ways is rejected, instead of guessed. No error quotes a value, which may be a secret.
+//! A value is never converted to a number. What programs read in different ways is rejected,
+//! instead of guessed. No error quotes a value, which may be a secret.
 
 mod consul;
 mod directory;
@@ -24,7 +24,7 @@ use solder_base::types::limits::KEY_BYTES_MAX;
 use solder_cli_base::go;
 
 pub(super) use self::directory::read_directory;
-use self::dotenv::DotenvError::{self, Escape, Section, Variable};
+use self::dotenv::DotenvError::{self, Section, Value};
 use super::count;
 use super::file::{self, Entry, ParseError, ParsedFile, SizeLimit};
 
@@ -196,7 +196,7 @@ pub(super) fn parse(
             }
             (Ok(keys), _) => keys,
             // These are valid in TOML, but the file is more likely to be an .env file.
-            (Err(error @ PlainError::Dotenv { error: Variable | Escape, .. }), _) => {
+            (Err(error @ PlainError::Dotenv { error: Value(_), .. }), _) => {
                 return Err(error);
             }
             (Err(_), Ok(keys)) => keys,

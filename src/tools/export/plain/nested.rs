@@ -11,12 +11,9 @@ use toml::de::{DeTable, DeValue};
 use super::{Keys, PlainError, consul};
 use crate::export::file::{LineIndex, compact};
 
-/// Names and values, each with the text of one JSON value.
-type Members<'a> = Vec<(String, &'a str)>;
-
 struct Flattener<'a> {
     text: &'a str,
-    lines: LineIndex,
+    lines: LineIndex<'a>,
     keys: &'a mut Keys,
 }
 
@@ -33,13 +30,14 @@ pub(super) fn parse_json(text: &str, keys: &mut Keys) -> Result<(), PlainError> 
 
     let root = text.trim();
     match root.chars().next() {
-        Some('{') => Flattener::new(text, keys).add_json_members("", split_json(root)?),
+        Some('{') => Flattener::new(text, keys).add_json_members("", root),
         Some('[') => consul::parse(root, keys),
         _ => Err(PlainError::NotAnObject),
     }
 }
 
 pub(super) fn parse_toml(text: &str, keys: &mut Keys) -> Result<(), PlainError> {
+    keys.limit.check_tokens(text)?;
     let mut flattener = Flattener::new(text, keys);
     let root = DeTable::parse(text).map_err(|error| {
         let line = flattener.lines.line_at(error.span().map_or(0, |span| span.start));
@@ -108,8 +106,15 @@ impl<'a> Flattener<'a> {
         }
     }
 
-    fn add_json_members(&mut self, parent: &str, members: Members<'_>) -> Result<(), PlainError> {
-        for (name, value) in members {
+    /// Adds the members of an object, or the items of a list, which are named by their index.
+    fn add_json_members(&mut self, parent: &str, container: &str) -> Result<(), PlainError> {
+        let mut values = split_json(container).enumerate();
+        while let Some((index, first)) = values.next() {
+            let (name, value) = if container.starts_with('{') {
+                (serde_json::from_str(first)?, values.next().unwrap_or_default().1)
+            } else {
+                (index.to_string(), first)
+            };
             self.add_json(&format!("{parent}{name}"), value)?;
         }
         Ok(())
@@ -122,12 +127,11 @@ impl<'a> Flattener<'a> {
 
         if value.starts_with(['{', '[']) {
             let is_object = value.starts_with('{');
-            let members = split_json(value)?;
-            if is_object && members.is_empty() {
+            if is_object && split_json(value).next().is_none() {
                 self.keys.skip(name.as_bytes(), "is empty");
             }
-            if is_object || members.iter().any(|(_, item)| item.starts_with('{')) {
-                return self.add_json_members(&format!("{name}/"), members);
+            if is_object || split_json(value).any(|item| item.starts_with('{')) {
+                return self.add_json_members(&format!("{name}/"), value);
             }
         }
 
@@ -146,20 +150,11 @@ impl<'a> Flattener<'a> {
     }
 }
 
-/// Splits a valid JSON object or list, whose items are named by their index. Deserializing it would
-/// turn `1.10` into `1.1`, and hide a name that appears twice.
-fn split_json(text: &str) -> serde_json::Result<Members<'_>> {
+/// Returns the items of a valid JSON list, or each name and value of an object. Deserializing it
+/// would turn `1.10` into `1.1`, and hide a name that appears twice.
+fn split_json(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = &text[1..text.len() - 1];
-    let mut members = Vec::new();
-
-    while let Some(first) = take_json_value(&mut rest) {
-        members.push(if text.starts_with('{') {
-            (serde_json::from_str(first)?, take_json_value(&mut rest).unwrap_or_default())
-        } else {
-            (members.len().to_string(), first)
-        });
-    }
-    Ok(members)
+    std::iter::from_fn(move || take_json_value(&mut rest))
 }
 
 /// Removes the next value from `rest`, with the separator before it.
