@@ -1,6 +1,5 @@
 //! `solder history KEY`: prints the values that a key has had, from the web UI's `/page/history`.
 
-use std::borrow::Cow;
 use std::ffi::OsString;
 
 use clap::Args;
@@ -100,8 +99,7 @@ pub(crate) async fn run(args: HistoryArgs, session: &Session) -> CliResult {
     }
 
     let has_lease = current.kvs.iter().any(|kv| kv.lease != 0);
-    let previous = changes[1..].iter().find(|change| !change.deleted);
-    let restore = previous.and_then(|change| restore_command(&key, change, has_lease));
+    let restore = restore_command(&key, &changes, has_lease);
     session.printer().print(&HistoryReport { changes, end, restore })
 }
 
@@ -117,26 +115,54 @@ async fn fetch(key: &Bytes, before: i64, session: &Session) -> CliResult<Page> {
     }
 }
 
-/// Returns `None` if the key cannot be typed in a shell.
-fn restore_command(key: &[u8], change: &Change, has_lease: bool) -> Option<String> {
-    let key = shell_word(str::from_utf8(key).ok()?)?;
-    let lease_flag = if has_lease { " --ignore-lease" } else { "" };
+/// Returns `None` if the key has no previous value.
+fn restore_command(key: &[u8], changes: &[Change], has_lease: bool) -> Option<String> {
+    let [next, previous] = changes.array_windows().find(|[_, change]| !change.deleted)?;
+    let mut command = "solder put".to_owned();
+    if has_lease {
+        command += " --ignore-lease";
+    }
 
-    let short_value = change.value.as_deref().filter(|value| value.len() <= VALUE_CHARS_MAX);
-    Some(match short_value.and_then(shell_word) {
-        Some(value) => format!("solder put {key} {value}{lease_flag}"),
-        // `head` removes the line break that `get` adds.
-        None => format!(
-            "solder get {key} --rev {} --print-value-only | head -c {} | solder put {key}{lease_flag}",
-            change.revision, change.bytes
-        ),
-    })
+    let mut arguments = vec![key];
+    match &previous.value {
+        Some(value) if value.len() <= VALUE_CHARS_MAX && is_typable(value) => {
+            arguments.push(value.as_bytes());
+        }
+        // The revision that wrote the value may be compacted.
+        _ => command += &format!(" --from-rev {}", next.revision - 1),
+    }
+
+    if arguments.iter().any(|argument| argument.starts_with(b"-")) {
+        command += " --";
+    }
+    for argument in arguments {
+        command += &format!(" {}", shell_word(argument));
+    }
+    Some(command)
 }
 
-/// Returns `None` for a text that would not survive a terminal, or that looks like a flag.
-fn shell_word(text: &str) -> Option<Cow<'_, str>> {
-    let is_flag = text.starts_with('-') && text.parse::<f64>().is_err();
-    if is_flag || text.contains(char::is_control) { None } else { shlex::try_quote(text).ok() }
+/// Tells whether a text survives being printed on a terminal, and pasted.
+fn is_typable(text: &str) -> bool {
+    text.chars().all(|char| char.is_alphanumeric() || char.is_ascii_graphic() || char == ' ')
+}
+
+fn shell_word(bytes: &[u8]) -> String {
+    if let Ok(text) = str::from_utf8(bytes)
+        && is_typable(text)
+        && let Ok(word) = shlex::try_quote(text)
+    {
+        return word.into_owned();
+    }
+
+    // Not every shell has `$'\n'`, but `$(...)` drops the line breaks at its end.
+    if let Some(start) = bytes.strip_suffix(b"\n") {
+        return shell_word(start) + "$'\\n'";
+    }
+    let escape = |&byte: &u8| {
+        let is_plain = byte.is_ascii_alphanumeric() || byte == b'/';
+        if is_plain { char::from(byte).to_string() } else { format!("\\{byte:03o}") }
+    };
+    format!("\"$(printf '{}')\"", bytes.iter().map(escape).collect::<String>())
 }
 
 impl Change {

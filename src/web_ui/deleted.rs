@@ -2,7 +2,7 @@
 //! keys, so this scans the history.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -28,6 +28,10 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of deleted keys to track during the scan: about 1 MB for typical key lengths.
 const TRACKED_MAX: usize = 10_000;
+
+/// The revisions that a search for one key's deletions reads first, and how fast it widens.
+const WINDOW_REVISIONS: i64 = 64;
+const WINDOW_GROWTH: i64 = 8;
 
 const WATCH: WatchId = WatchId(0);
 
@@ -79,35 +83,50 @@ async fn find_deleted(
         Ok(())
     };
 
-    replay(api, changes_after(range, Revision(0)), track).await?;
+    replay(api, changes_after(range, Revision(0)), None, track).await?;
     Ok(tombstones)
 }
 
-pub(super) enum Deletion {
-    At(Revision),
-    /// The history starts after this revision, and has no deletion.
-    NoneSince(Revision),
-}
+/// Finds the last deletions of a key before a revision, oldest first: at most `count_max`, and at
+/// least one if the history has any. Also returns the compacted revision, if the search reached it.
+///
+/// History can only be read forwards. Starting further and further back keeps the cost in
+/// proportion to the distance to the deletion.
+pub(super) async fn last_deletions(
+    api: &Api,
+    key: &Bytes,
+    before: Revision,
+    count_max: usize,
+) -> ApiResult<(VecDeque<Revision>, Revision)> {
+    let mut window = WINDOW_REVISIONS;
+    loop {
+        let mut deletions = VecDeque::new();
+        let track = |record: &RevRecord| {
+            if record.tombstone && record.rev.main < before {
+                deletions.push_back(record.rev.main);
+            }
+            if deletions.len() > count_max {
+                deletions.pop_front();
+            }
+            Ok(())
+        };
 
-/// Finds the last deletion of a key before a revision.
-pub(super) async fn last_deletion(api: &Api, key: &Bytes, before: Revision) -> ApiResult<Deletion> {
-    let changes = changes_after(KeyRange::single(key.clone()), Revision(0));
-    let mut last = None;
-    let track = |record: &RevRecord| {
-        if record.rev.main < before {
-            last = Some(record.rev.main);
+        let start = Revision((before.0 - window).max(0));
+        let changes = changes_after(KeyRange::single(key.clone()), start);
+        let compacted = replay(api, changes, Some(before), track).await?;
+        if !deletions.is_empty() || start <= compacted {
+            return Ok((deletions, compacted));
         }
-        Ok(())
-    };
-
-    let compacted = replay(api, WatchRequest { no_put: true, ..changes }, track).await?;
-    Ok(last.map_or(Deletion::NoneSince(compacted), Deletion::At))
+        window = window.saturating_mul(WINDOW_GROWTH);
+    }
 }
 
-/// Replays the history through a watch. Returns the revision up to which it is compacted, or 0.
+/// Replays the history through a watch, at least up to the revision `end`. Returns the revision up
+/// to which the history is compacted if the watch starts before that, and otherwise 0.
 async fn replay(
     api: &Api,
     request: WatchRequest,
+    end: Option<Revision>,
     mut visit: impl FnMut(&RevRecord) -> ApiResult,
 ) -> ApiResult<Revision> {
     let mut stream = api.member.watch_stream();
@@ -136,6 +155,9 @@ async fn replay(
 
         for event in into_events(message.payload).unwrap_or_default() {
             visit(&event.record)?;
+        }
+        if message.watch == WATCH && end.is_some_and(|end| message.revision >= end) {
+            return Ok(compacted);
         }
     }
 }

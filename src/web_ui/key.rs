@@ -1,6 +1,8 @@
 //! The web UI's view of one key: its value, lease and history. An edit or deletion succeeds only if
 //! the key still has the revision that the web UI displays.
 
+use std::collections::VecDeque;
+
 use serde_json::{Value, json};
 use solder_api::codec::text::TEXT_BYTES_MAX;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_elapsed, format_size};
@@ -9,7 +11,7 @@ use solder_base::types::{
 };
 use solder_mvcc::store::{self, RecordRef, RevRecord};
 
-use super::deleted::{self, Deletion};
+use super::deleted::last_deletions;
 use super::tree::text;
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request,
@@ -135,6 +137,8 @@ pub(super) async fn history(
     };
 
     let mut versions = Vec::new();
+    let mut deletions = VecDeque::new();
+    let mut oldest = Revision(0);
     let end = loop {
         if versions.len() == VERSIONS_MAX {
             break None;
@@ -144,14 +148,19 @@ pub(super) async fn history(
                 versions.push(value_json(api, &row.as_record()));
                 before = row.rev.main.0;
             }
-            Ok(None) => match deleted::last_deletion(api, &key, Revision(before)).await? {
-                Deletion::At(revision) => {
-                    let age = age_s(api, revision);
-                    versions.push(json!({ "isDeleted": true, "revision": revision.0, "age": age }));
-                    before = revision.0;
+            Ok(None) => {
+                if deletions.is_empty() {
+                    (deletions, oldest) =
+                        last_deletions(api, &key, Revision(before), VERSIONS_MAX).await?;
                 }
-                Deletion::NoneSince(oldest) => break Some(describe_start(api, oldest)),
-            },
+                let Some(revision) = deletions.pop_back() else {
+                    break Some(describe_start(api, oldest));
+                };
+
+                let age = age_s(api, revision);
+                versions.push(json!({ "isDeleted": true, "revision": revision.0, "age": age }));
+                before = revision.0;
+            }
             Err(Error::Compacted(oldest)) => break Some(describe_start(api, oldest)),
             Err(error) => return Err(error.into()),
         }

@@ -30,6 +30,26 @@ fn lists_values_across_deletions_back_to_the_compaction() {
 }
 
 #[test]
+fn finds_every_deletion_however_far_apart_they_are() {
+    let server = Server::new().started();
+    let mut client = server.client();
+    let mut expected = Vec::new();
+
+    for (round, gap) in [0, 0, 70, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 62, 63, 0].into_iter().enumerate()
+    {
+        client.put(b"k", round.to_string().as_bytes()).unwrap();
+        server.cli().ok("del k");
+        expected.extend([json!(round.to_string()), Value::Null]);
+        for _ in 0..gap {
+            client.put(b"other", b"").unwrap();
+        }
+    }
+
+    expected.reverse();
+    assert_eq!(values(&server.cli().json("history k --limit 0")), json!(expected));
+}
+
+#[test]
 fn shows_the_newest_changes_up_to_the_limit() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -59,4 +79,35 @@ fn the_printed_command_restores_exactly_the_previous_value() {
         cli.clone().shell().ok([command]);
         assert_eq!(server.client().get(key).unwrap().kvs[0].value, value, "{command}");
     }
+}
+
+#[test]
+fn the_printed_command_works_for_odd_keys_and_after_a_compaction() {
+    let server = Server::new().started();
+    let shell = server.cli().env("SOLDER_WRITE_OUT", "json").shell();
+    let mut client = server.client();
+
+    for (key, word) in [(&b"-k"[..], "-k"), (b"a\n%s\xff", r#""$(printf 'a\n%%s\377')""#)] {
+        client.put(key, b"two\nlines\n").unwrap();
+        let revision = &shell.json(["solder put other 1"])["header"]["revision"];
+        server.cli().ok(format!("compaction {revision}"));
+        client.put(key, b"mistake").unwrap();
+
+        let history = shell.json([format!("solder history -- {word}").as_str()]);
+        shell.ok([history["restore"].as_str().unwrap()]);
+        assert_eq!(client.get(key).unwrap().kvs[0].value, b"two\nlines\n"[..], "{history}");
+    }
+}
+
+#[test]
+fn a_value_that_cannot_be_read_is_not_restored() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("put other 1");
+    let revision = &cli.json("put k kept")["header"]["revision"];
+
+    assert_eq!(cli.error_code("put k --from-rev 1"), "not-found");
+    cli.ok(format!("compaction {revision}"));
+    assert_contains(&cli.fails("put k --from-rev 1"), "compacted");
+    assert_eq!(cli.ok("get k --print-value-only").trim(), "kept");
 }

@@ -1,13 +1,13 @@
-//! `put KEY VALUE`: writes a key. Adds `--ttl`, the `--if-*` conditions and `--in-order`, which
-//! etcdctl does not have.
+//! `put KEY VALUE`: writes a key. Adds `--ttl`, the `--if-*` conditions, `--in-order` and
+//! `--from-rev`, which etcdctl does not have.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
 use solder_base::input::{self, DATA_MIB_MAX, SizeStyle, format_size, read_bounded};
-use solder_base::types::Bytes;
 use solder_base::types::limits::COMMAND_BYTES_MAX;
+use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::ClientError;
 use solder_client::internal::{ErrorKind, equal};
 use solder_client::rpc::{
@@ -69,6 +69,10 @@ pub(crate) struct PutArgs {
     #[arg(long, conflicts_with_all = ["ttl", "in_order", "ignore_value", "ignore_lease"])]
     #[arg(conflicts_with_all = ["prev_kv", "if_absent", "if_value", "if_rev", "if_locked"])]
     if_needed: bool,
+    /// Write the value that the key had at this revision.
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(conflicts_with_all = ["value", "ignore_value", "in_order"])]
+    from_rev: Option<i64>,
 }
 
 pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
@@ -78,7 +82,13 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
         revision: args.if_rev,
         lock: args.if_locked.then(HeldLock::from_environment).transpose()?,
     };
-    let mut request = args.basic.request(Some(&mut std::io::stdin()))?;
+    let mut request = match args.from_rev {
+        Some(revision) => {
+            let request = args.basic.request(Some(&mut std::io::empty()))?;
+            PutRequest { value: value_at(&request.key, revision, session).await?, ..request }
+        }
+        None => args.basic.request(Some(&mut std::io::stdin()))?,
+    };
     if args.if_needed
         && let Some(response) = find_written(&request, session).await?
     {
@@ -112,6 +122,15 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
         Written::Put(response) => session.print(&Response::Put(&response)),
         Written::InOrder { key, response } => print_created(&key, response, session),
     }
+}
+
+async fn value_at(key: &Bytes, revision: i64, session: &Session) -> CliResult<Bytes> {
+    let read = store::range_at(KeyRange::single(key.clone()), revision);
+    let Some(found) = session.client.range(&read).await?.kvs.pop() else {
+        let message = format!("{} did not exist at revision {revision}", go::quote(key));
+        return Err(CliError::other(message).with_code(ErrorCode::NotFound));
+    };
+    Ok(found.value)
 }
 
 /// Returns a response in place of the write if the key already has the request's value and lease.
