@@ -229,6 +229,7 @@ pub(crate) const KEYS: &[Key] = &[
     Key::supported("Log", "log-level", "LEVEL")
         .default("info")
         .in_profiles()
+        .reloadable()
         .help("debug, info, warn, error, panic or fatal"),
     // etcd defaults to json. Solder's log is meant for people to read.
     Key::supported("Log", "log-format", "FORMAT")

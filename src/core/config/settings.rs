@@ -63,6 +63,7 @@ impl Settings {
     /// Takes only what a reload can change from `new`. Other settings can differ without an edit:
     /// for example, the default name follows the host name.
     pub fn take_reloadable(&mut self, new: Settings) {
+        self.log.level = new.log.level;
         self.integrations = new.integrations;
         self.extensions = new.extensions;
     }

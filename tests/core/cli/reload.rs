@@ -79,6 +79,17 @@ fn a_deleted_config_file_removes_no_device() {
 }
 
 #[test]
+fn the_log_level_changes_without_a_restart() {
+    let server = Server::new().config("log-level = 'warn'").started();
+    assert!(!server.log().contains(" info "), "{}", server.log());
+
+    server.write_config("");
+    server.signal(Signal::HUP);
+    server.wait_for_log("reloaded the configuration: updated log-level");
+    assert!(server.conditions("restart-needed").is_empty());
+}
+
+#[test]
 fn settings_that_need_a_restart_are_named_and_the_others_apply() {
     let board = ReloadFixture::start("");
 

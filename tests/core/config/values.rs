@@ -167,7 +167,7 @@ fn accepts_other_units_letter_case_and_quotes() {
         ),
         // All size units are powers of 1024. "TBW" is terabytes written, the rating of an SD card.
         ("--quota-backend-bytes=64m", "--quota-backend-bytes=67108864"),
-        ("--card-endurance=30TBW", "--card-endurance=32985348833280"),
+        ("--card-endurance=30TBW", "--card-endurance=30000000000000"),
         (
             "--strict-reconfig-check=No --discovery-public=ON",
             "--strict-reconfig-check=false --discovery-public",

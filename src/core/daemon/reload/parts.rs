@@ -1,4 +1,5 @@
-//! The parts of a running server that a reload changes: the extensions and the alerts.
+//! The parts of a running server that a reload changes: the log level, the extensions and the
+//! alerts.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -56,6 +57,10 @@ impl ReloadableParts {
         self.settings.update(new);
         let new = self.settings.get();
 
+        if new.log.level != old.log.level {
+            log::set_max_level(new.log.level);
+            changes.push("updated log-level".to_owned());
+        }
         for extension in &mut self.extensions {
             changes.extend(extension.reconfigure(&old, &new).await);
         }
