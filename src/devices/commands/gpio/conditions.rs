@@ -36,17 +36,27 @@ impl ConditionArgs {
         overview: &Overview,
         session: &Session,
     ) -> CliResult<Vec<RuleCondition>> {
-        if self.is_given() { parse_new(&self.phrases, overview, session).await } else { Ok(stored) }
+        if !self.is_given() {
+            return Ok(stored);
+        }
+        parse_new(&self.phrases, Owner::LimitOrWire, overview, session).await
     }
 }
 
-/// Parses the conditions for a rule or a limit.
+/// What the conditions belong to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    Rule,
+    LimitOrWire,
+}
+
 pub(super) async fn parse_new(
     typed: &[String],
+    owner: Owner,
     overview: &Overview,
     session: &Session,
 ) -> CliResult<Vec<RuleCondition>> {
-    let phrases = parse(typed, &|name| is_device(name, overview))?;
+    let phrases = parse(typed, owner, &|name| is_device(name, overview))?;
     if let Some(window) = phrases.iter().find_map(Phrase::ambiguity) {
         return Err(CliError::usage(PhraseError::from(window.clone())));
     }
@@ -64,13 +74,19 @@ pub(super) async fn parse_stored(
     let is_stored = |name: &str| {
         stored.iter().flat_map(RuleCondition::devices).any(|it| it.to_string() == name)
     };
-    let phrases = parse(typed, &|name| is_stored(name) || is_device(name, overview))?;
+    let phrases =
+        parse(typed, Owner::LimitOrWire, &|name| is_stored(name) || is_device(name, overview))?;
     resolve(&phrases, lookup_stored, overview, session).await
 }
 
-fn parse(typed: &[String], is_device: &dyn Fn(&str) -> bool) -> CliResult<Vec<Phrase>> {
+fn parse(
+    typed: &[String],
+    owner: Owner,
+    is_device: &dyn Fn(&str) -> bool,
+) -> CliResult<Vec<Phrase>> {
     let parse = |text: &String| {
         Phrase::parse(text, is_device)
+            .map_err(|error| if owner == Owner::Rule { error } else { error.outside_rule() })
             .map_err(|error| CliError::usage(format!("--while {}: {error}", quote(text))))
     };
     typed.iter().map(parse).collect()

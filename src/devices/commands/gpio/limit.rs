@@ -125,7 +125,9 @@ async fn add_conditions(
     session: &Session,
 ) -> CliResult {
     let output = lookup(name, overview)?;
-    let added = conditions::parse_new(&args.phrases, overview, session).await?;
+    let added =
+        conditions::parse_new(&args.phrases, conditions::Owner::LimitOrWire, overview, session)
+            .await?;
 
     // Another attempt at --replace would erase what the other client has just written.
     let attempts = if args.replace { 1 } else { ADD_ATTEMPTS_MAX };

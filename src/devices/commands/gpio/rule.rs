@@ -58,7 +58,9 @@ impl RuleArgs {
             options.if_unknown = self.if_unknown.unwrap_or(options.if_unknown);
         }
         if !self.phrases.is_empty() {
-            rule.conditions = conditions::parse_new(&self.phrases, overview, session).await?;
+            rule.conditions =
+                conditions::parse_new(&self.phrases, conditions::Owner::Rule, overview, session)
+                    .await?;
         }
         if self.change.pause || self.change.resume {
             rule.is_paused = self.change.pause;

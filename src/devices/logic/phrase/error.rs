@@ -1,6 +1,6 @@
 //! Errors in a phrase, and the common ways to write what a condition cannot say.
 
-use super::simplify::Compared;
+use super::simplify::{Compared, split_preposition};
 use super::{Clause, IsDevice, NO_BOARD, Phrase, Quantity, is_any};
 use crate::action::excerpt;
 use crate::{AmbiguousWindow, AutomationError, DeviceName, TimeOfDay};
@@ -25,6 +25,14 @@ pub enum PhraseError {
 
     #[error("conditions cannot be joined with `or`: give each alternative its own rule")]
     Or,
+    #[error(
+        "all conditions must be true, so they cannot be joined with `or`. To stop the output in \
+         either case, require the opposite of each. To allow it in either case, test a virtual \
+         switch that has a rule for each"
+    )]
+    OrOutsideRule,
+    #[error("a window needs a start and an end: write for example '{correction}'")]
+    OpenWindow { correction: String },
     #[error("a condition cannot be negated: write {}", opposite_advice(.opposite.as_deref()))]
     Negation { opposite: Option<String> },
     #[error(
@@ -51,6 +59,13 @@ pub enum PhraseError {
     NoUnit { device: DeviceName, typed: String },
 }
 
+impl PhraseError {
+    /// Adapts the advice to a limit or a wire, which has no alternatives.
+    pub fn outside_rule(self) -> PhraseError {
+        if self == PhraseError::Or { PhraseError::OrOutsideRule } else { self }
+    }
+}
+
 impl From<AmbiguousWindow> for PhraseError {
     fn from(window: AmbiguousWindow) -> PhraseError {
         PhraseError::Ambiguous(Box::new(window))
@@ -65,6 +80,7 @@ pub(super) fn diagnose(condition: &str, phrase: &str, is_device: IsDevice) -> Op
     let corrections = match &error {
         PhraseError::Inclusive { correction, .. }
         | PhraseError::Between { correction }
+        | PhraseError::OpenWindow { correction }
         | PhraseError::Negation { opposite: Some(correction) } => vec![correction.clone()],
         PhraseError::Equality { subject, value } => {
             vec![format!("{subject} above {value}"), format!("{subject} below {value}")]
@@ -100,6 +116,9 @@ fn find_mistake(condition: &str, phrase: &str) -> Option<PhraseError> {
     if split_at(condition, " for ").is_some_and(|(start, _)| TimeOfDay::parse(start).is_ok()) {
         return Some(AutomationError::TimerOnWindow.into());
     }
+    if let Some(correction) = closed_window(condition) {
+        return Some(PhraseError::OpenWindow { correction });
+    }
     if split_at(&padded, " between ").is_some() {
         return between(phrase).map(|correction| PhraseError::Between { correction });
     }
@@ -132,6 +151,14 @@ fn exclusive(phrase: &str) -> String {
         text = text.replace(operator, &format!(" {side} "));
     }
     text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Completes `after 22:00` and `before 06:00` with midnight.
+fn closed_window(condition: &str) -> Option<String> {
+    let (time, days) = condition.split_at(condition.find(" on ").unwrap_or(condition.len()));
+    let (is_after, time) = split_preposition(time)?;
+    let time = TimeOfDay::parse(time).ok()?;
+    Some(if is_after { format!("{time} to 24:00{days}") } else { format!("00:00 to {time}{days}") })
 }
 
 /// Rewrites `temp between 5 and 30` and `between 6pm and 11pm`.

@@ -106,8 +106,12 @@ fn simplify_first(text: &str, is_device: IsDevice) -> Option<String> {
         return None;
     }
 
-    let (first, rest) = splits(text)[0];
-    let simpler = simplify::simplify(first)?;
+    // The two ends of a window can have an "and" between them.
+    let splits = splits(text);
+    let window =
+        splits.iter().rev().find_map(|&(first, rest)| Some((simplify::window(first)?, rest)));
+    let (first, rest) = splits[0];
+    let (simpler, rest) = window.or_else(|| Some((simplify::simplify(first)?, rest)))?;
     Some(rest.map_or(simpler.clone(), |rest| format!("{simpler} and {rest}")))
 }
 

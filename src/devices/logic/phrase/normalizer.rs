@@ -98,7 +98,9 @@ impl<'a> Normalizer<'a> {
         head: &str,
         phrase_text: &str,
     ) -> Result<(Phrase, Parsed), PhraseError> {
-        let phrase = Phrase::parse(phrase_text, &|name| self.find(name).is_some())?;
+        let is_rule = matches!(part, KeyPart::Rule(_));
+        let phrase = Phrase::parse(phrase_text, &|name| self.find(name).is_some())
+            .map_err(|error| if is_rule { error } else { error.outside_rule() })?;
         let find_device = |name: &str| {
             // A file does not belong to a board, so a name needs its board.
             let invalid = || AutomationError::InvalidCondition { excerpt: excerpt(phrase_text) };

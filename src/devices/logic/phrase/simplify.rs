@@ -1,15 +1,17 @@
-//! Rewrites the forms of a condition that come from programming and mathematics.
+//! Rewrites the forms of a condition that come from programming, mathematics and speech.
 //!
 //! ```text
 //!   if door is open             door is open
 //!   18 < temp < 22              temp > 18 and temp < 22
 //!   temp < 20 until > 21        temp < 20 until 21
+//!   after sunset                sunset to sunrise
+//!   after 18:00 and before 22   18:00 to 22
 //! ```
 
 use super::error::split_at;
 use super::{Quantity, is_any};
-use crate::ConditionTimer;
 use crate::condition::split_timer;
+use crate::{ConditionTimer, TimeOfDay};
 
 const INTRODUCTIONS: [&str; 5] = ["if", "when", "whenever", "while", "only"];
 
@@ -44,6 +46,36 @@ pub(super) fn simplify(condition: &str) -> Option<String> {
     let text = without_introduction(condition);
     let simpler = with_subject_first(text).or_else(|| with_plain_until(text));
     simpler.or_else(|| (text != condition).then(|| text.to_owned()))
+}
+
+/// Rewrites a window with `after`, `before` or both. With only one of them, the time must be
+/// sunrise or sunset, and the window is the whole night or day. `after 22:00` has no obvious end.
+pub(super) fn window(condition: &str) -> Option<String> {
+    let text = without_introduction(condition).to_ascii_lowercase();
+    let (times, days) = text.split_at(text.find(" on ").unwrap_or(text.len()));
+    let (is_after, times) = split_preposition(times)?;
+
+    let (first, second) = match TimeOfDay::parse(times) {
+        Ok(TimeOfDay::Sunset(_)) => (times, "sunrise"),
+        Ok(TimeOfDay::Sunrise(_)) => (times, "sunset"),
+        Ok(TimeOfDay::Clock(_)) => return None,
+        Err(_) => {
+            let words: &[&str] =
+                if is_after { &[" before ", " until ", " to "] } else { &[" after "] };
+            let (first, second) = words.iter().find_map(|word| split_at(times, word))?;
+            (first.trim_suffix(" and").trim_suffix(" but"), second)
+        }
+    };
+
+    let (from, to) = if is_after { (first, second) } else { (second, first) };
+    let are_times = TimeOfDay::parse(from).is_ok() && TimeOfDay::parse(to).is_ok();
+    are_times.then(|| format!("{from} to {to}{days}"))
+}
+
+/// Returns whether a text starts with `after` instead of `before`, and what follows that word.
+pub(super) fn split_preposition(text: &str) -> Option<(bool, &str)> {
+    let (word, rest) = text.split_once(' ')?;
+    is_any(word, &["after", "before"]).then(|| (is_any(word, &["after"]), rest.trim()))
 }
 
 fn without_introduction(mut text: &str) -> &str {

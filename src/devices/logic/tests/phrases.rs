@@ -75,6 +75,19 @@ fn accepts_phrases_with_one_meaning() {
         ("22>temp>-5 and door open", "temp below 22 while temp above -5 while door on"),
         ("18 < temp < 22 for 5m", "temp above 18 for 5m while temp below 22 for 5m"),
         ("what is is on", "what is on"),
+        ("after sunset", "sunset to sunrise"),
+        ("Before Sunrise", "sunset to sunrise"),
+        ("after sunrise+1h", "sunrise+1h to sunset"),
+        ("before sunset - 30 min", "sunrise to sunset-30m"),
+        (
+            "only after sunset on sat and sun and door on",
+            "sunset to sunrise on sat-sun while door on",
+        ),
+        ("door is open and after sunset", "door on while sunset to sunrise"),
+        ("after sunset and door is open", "sunset to sunrise while door on"),
+        ("after sunset and before 23:00 and door on", "sunset to 23:00 while door on"),
+        ("after sunset until 11pm", "sunset to 23:00"),
+        ("before 06:00 but after 22:00 on mon", "22:00 to 06:00 on mon"),
     ] {
         assert_eq!(read(text).as_deref(), Ok(expected), "{text}");
     }
@@ -95,6 +108,11 @@ fn names_the_cause_of_an_invalid_phrase() {
         ("temp = 20", "'temp above 20' or 'temp below 20'"),
         ("door open or temp below 20", "its own rule"),
         ("temp below 20 or door open", "its own rule"),
+        ("after 10pm", "'22:00 to 24:00'"),
+        ("if before 6:30 on mon", "'00:00 to 06:30 on mon'"),
+        ("after sunset and before 11", "Write 'sunset to 11pm'"),
+        ("after sunset and door on and before 23:00", "needs a start and an end"),
+        ("before midnight", "not a condition"),
         ("door is not open", "write 'door off'"),
         ("not house/temp above 20", "write 'house/temp below 20'"),
         ("door != open", "write 'door off'"),
@@ -187,4 +205,14 @@ fn rewrites_only_values_that_a_board_would_not_understand() {
     {
         assert!(normalize(&rule, value, false).is_err(), "{value}");
     }
+}
+
+#[test]
+fn advises_a_limit_with_alternatives_to_use_a_virtual_switch() {
+    let overview = house();
+    let value = "while house/door on or house/temp below 20";
+    let error = |part| Normalizer::new(&overview, false).normalize(&part, value).unwrap_err();
+
+    assert_eq!(error(KeyPart::Limit), PhraseError::OrOutsideRule);
+    assert_eq!(error(KeyPart::Rule("r".into())), PhraseError::Or);
 }
