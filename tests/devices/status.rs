@@ -1,7 +1,7 @@
 //! Tests how `solder status` counts the cluster's devices, and what it says about alarms and about
 //! lasting overrides.
 
-use test_support::{Cli, Cluster, assert_contains, require, wait};
+use test_support::{Cli, Cluster, Server, assert_contains, require, wait};
 
 use super::fixture::server::{DeviceServer, NOON};
 use super::fixture::{output_config, restart_with_config, wait_for_state};
@@ -33,6 +33,15 @@ fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
     cluster.kill("m3");
 
     wait_for_totals(&cluster, "2 devices: 1 on offline boards, 1 unknown");
+}
+
+#[test]
+fn the_line_of_a_board_ends_with_its_state() {
+    let server = Server::new().args("--name=hall").started();
+    let status = server.cli().run("status").stdout;
+
+    let line = status.lines().find(|line| line.starts_with("  hall")).expect(&status);
+    assert!(line.ends_with("good") || line.ends_with("needs attention"), "{status}");
 }
 
 /// `freezer` stands for a sensor.

@@ -109,18 +109,13 @@ fn board_row(board: &BoardStatus, shows_version: bool) -> Vec<String> {
         BoardState::Unknown if board.poll_failure.is_some() => "unknown",
         BoardState::Unknown => "no response yet",
     };
-    let wear = match (&board.details.card_lifetime, &board.details.write_rate) {
-        (Some(lifetime), _) => lifetime.clone(),
-        (None, Some(rate)) => format!("wrote {rate}"),
-        (None, None) => String::new(),
-    };
 
     let mut row =
         vec![format!("  {}", board.name), board.role.as_str().to_owned(), state.to_owned()];
     if shows_version {
         row.push(format!("version {}", board.details.version.as_deref().unwrap_or("unknown")));
     }
-    row.push(board.poll_failure.clone().unwrap_or(wear));
+    row.push(board.poll_failure.clone().unwrap_or_default());
     row
 }
 
