@@ -5,7 +5,7 @@
 long_parts=(
     workflows licenses advisories repeat-tests
     tutorial backups recover upgrades ansible automations services singleton units first-boot
-    replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad
+    replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad traefik
     drivers boards thermostat large-pages zero
 )
 
@@ -21,7 +21,7 @@ long_dependencies_of() {
         ansible | singleton) echo amd64-package debian-image old-packages ;;
         replace-etcd) echo release debian-image ;;
         kubernetes-import | go-examples) echo release client-install ;;
-        resolvers | discovery | busy-clients | nomad) echo release ;;
+        resolvers | discovery | busy-clients | nomad | traefik) echo release ;;
         arm-packages) echo release arm-toolchain ;;
         boards | thermostat | large-pages | zero) echo arm-packages ;;
         *) echo setup ;;
@@ -112,6 +112,8 @@ part_busy_clients() { step benches/fairness.py "$release_binary"; }
 part_go_examples() { step tests/clients/examples/run.sh "$release_binary" go; }
 
 part_nomad() { step tests/clients/nomad/run.sh "$release_binary"; }
+
+part_traefik() { step tests/clients/traefik/run.sh "$release_binary"; }
 
 # Emulated boards
 

@@ -58,7 +58,7 @@ fn records(instances: u8) -> Records {
     Records {
         exists: instances > 0,
         instances: (0..instances).map(entry).collect(),
-        addresses: Vec::new(),
+        ..Records::default()
     }
 }
 

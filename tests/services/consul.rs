@@ -111,6 +111,45 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
 }
 
 #[test]
+fn lists_a_passing_check_that_was_added_by_solders_own_command() {
+    require::solder();
+    let server = Server::new().started();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+
+    for (name, check, kinds) in [
+        ("web", listener.local_addr().unwrap().to_string(), vec!["tcp"]),
+        ("job", "heartbeat".to_owned(), vec!["ttl"]),
+        ("plain", "off".to_owned(), vec![]),
+    ] {
+        server.cli().ok(format!("service add {name} --check {check} --interval 1h"));
+        wait_for_count(&server, &format!("/v1/health/service/{name}?passing"), 1);
+
+        let checks = get(&server, &format!("/v1/health/checks/{name}"));
+        assert_eq!(Vec::from_iter(checks.as_array().unwrap().iter().map(|it| &it["Type"])), kinds);
+    }
+}
+
+/// Traefik reloads only if this list or the names of the services change.
+#[test]
+fn the_list_of_all_checks_changes_even_with_an_instance_that_has_no_check() {
+    require::solder();
+    let server = Server::new().started();
+    put(&server, REGISTER, r#"{"Name": "web", "Port": 1}"#);
+
+    for (path, body) in [
+        (REGISTER, r#"{"Name": "web", "ID": "second", "Port": 2}"#),
+        (REGISTER, r#"{"Name": "web", "ID": "second", "Port": 3}"#),
+        ("/kv/services/web/nas", "192.0.2.7:80"),
+        ("/v1/agent/service/deregister/web", ""),
+    ] {
+        let before = get(&server, "/v1/health/state/any");
+        let (mut waiter, _) = start_blocking_query(&server, "/v1/health/state/any");
+        put(&server, path, body);
+        assert_ne!(waiter.receive().ok_json(), before, "{path} {body}");
+    }
+}
+
+#[test]
 fn removing_the_last_instance_raises_the_index() {
     require::solder();
     let server = Server::new().started();
@@ -272,6 +311,64 @@ fn rejects_invalid_and_unsupported_registrations() {
         golden::assert_message(field, response.text());
     }
     assert_eq!(get(&server, "/v1/agent/services"), json!({}));
+}
+
+/// Returns a filter for each field below `selector`, which `value` satisfies.
+fn filters_for(selector: &str, value: &Value) -> Vec<String> {
+    match value {
+        Value::Object(fields) if !fields.is_empty() => {
+            let child = |name: &str| match selector {
+                "" => name.to_owned(),
+                _ if name.contains('.') => format!("{selector}[{name:?}]"),
+                _ => format!("{selector}.{name}"),
+            };
+            fields.iter().flat_map(|(name, value)| filters_for(&child(name), value)).collect()
+        }
+        Value::Array(items) if !items.is_empty() => match &items[0] {
+            Value::String(text) => vec![format!("{text:?} in {selector}")],
+            item => filters_for(selector, item),
+        },
+        Value::Object(_) | Value::Array(_) => vec![format!("{selector} is empty")],
+        _ => vec![format!("{selector} == {value}")],
+    }
+}
+
+#[test]
+fn a_filter_can_test_every_field_of_every_result() {
+    require::solder();
+    let server = Server::new().args("--name=hall").started();
+    let address = json!({"Address": "192.0.2.7", "Port": 443});
+    let service = json!({
+        "Name": "web", "Tags": ["v2"], "Meta": {"room": "attic", "a.b": "c"},
+        "TaggedAddresses": {"wan": address, "vpn.1": address}, "Check": {"TTL": "1h"},
+    });
+    put(&server, REGISTER, &service.to_string());
+
+    // Each path is followed by the JSON pointer to its first row.
+    for (path, row) in [
+        ("catalog/nodes", "/0"),
+        ("catalog/service/web", "/0"),
+        ("catalog/node/hall", "/Services/web"),
+        ("catalog/node-services/hall", "/Services/0"),
+        ("health/service/web", "/0"),
+        ("health/checks/web", "/0"),
+        ("health/node/hall", "/0"),
+        ("health/state/critical", "/0"),
+        ("agent/services", "/web"),
+        ("agent/checks", "/service:web"),
+    ] {
+        let first_row = |filter: &str| {
+            let path = format!("/v1/{path}?filter={}", percent_encode(filter, b""));
+            get(&server, &path).pointer(row).cloned()
+        };
+
+        let unfiltered = first_row("").unwrap();
+        for filter in filters_for("", &unfiltered) {
+            assert_eq!(first_row(&filter).as_ref(), Some(&unfiltered), "{path}: {filter}");
+            let rejected = first_row(&format!("not {filter}"));
+            assert_ne!(rejected.as_ref(), Some(&unfiltered), "{path}: {filter}");
+        }
+    }
 }
 
 #[test]

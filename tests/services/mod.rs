@@ -7,6 +7,7 @@ mod checks;
 pub(crate) mod commands;
 mod consul;
 mod consul_checks;
+mod dns;
 mod exposure;
 mod handlers;
 mod lease;

@@ -11,7 +11,9 @@ use solder_cli::Session;
 use solder_cli_base::systemd::server_down;
 use solder_cli_base::{CliError, CliResult, ErrorCode};
 use solder_client::internal::{BoardError, ErrorKind, PlainError, ServiceBoard, TemporaryInstance};
-use solder_service_runtime::{Definition, Instance, InstanceId, UNCHANGED_MARKER};
+use solder_service_runtime::{
+    CheckState, Definition, Instance, InstanceId, Status, UNCHANGED_MARKER,
+};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -78,6 +80,13 @@ impl LocalBoard<'_> {
         Ok(!response.ends_with(UNCHANGED_MARKER))
     }
 
+    /// Like `add`, for a description in Consul's format.
+    pub(crate) async fn add_from_consul(&self, json: &Value) -> CliResult<bool> {
+        let path = "/v1/agent/service/register?replace-existing-checks&report-unchanged";
+        // The response is empty, unless it is the marker.
+        Ok(self.send("PUT", path, &json.to_string()).await?.is_empty())
+    }
+
     pub(crate) async fn send_heartbeat(&self, id: &InstanceId) -> CliResult {
         self.request("PUT", id, "/pass", "").await?;
         Ok(())
@@ -108,9 +117,16 @@ impl LocalBoard<'_> {
 
     /// Returns the instance after its first health check, or `None` after a timeout.
     pub(crate) async fn wait_for_first_check(&self, id: &InstanceId) -> Option<Instance> {
+        // A check that follows Consul's rules is published as critical before it has run.
+        let has_not_run = |check: &CheckState| {
+            check.status == Status::Critical && check.output.is_empty() && check.kind != "heartbeat"
+        };
+
         let started = Instant::now();
         while started.elapsed() < FIRST_CHECK_TIMEOUT {
-            if let Some(instance) = self.published(id).await {
+            if let Some(instance) = self.published(id).await
+                && !instance.checks.iter().any(has_not_run)
+            {
                 return Some(instance);
             }
             Timer::after(POLL_INTERVAL).await;

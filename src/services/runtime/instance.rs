@@ -51,6 +51,9 @@ pub struct Instance {
     /// The individual checks. Empty if `healthy` and `error` say everything.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_default")]
     pub checks: Vec<CheckState>,
+    /// The type of the only check, such as `tcp`, if neither `checks` nor `web` shows that check.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
+    pub check: Option<CheckKind>,
     /// The instance is the holder of a singleton.
     #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_default")]
     pub singleton: bool,
@@ -79,6 +82,33 @@ pub struct CheckState {
     pub output: String,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CheckKind {
+    Off,
+    Heartbeat,
+    Tcp,
+    Http,
+    Dns,
+    Unit,
+    Program,
+}
+
+impl CheckKind {
+    /// Returns the word for `CheckState::kind`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            CheckKind::Off => "off",
+            CheckKind::Heartbeat => "heartbeat",
+            CheckKind::Tcp => "tcp",
+            CheckKind::Http => "http",
+            CheckKind::Dns => "dns",
+            CheckKind::Unit => "unit",
+            CheckKind::Program => "program",
+        }
+    }
+}
+
 /// The health of a check or an instance, from best to worst.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize,
@@ -100,6 +130,9 @@ pub(super) const OUTPUT_BYTES_MAX: usize = 512;
 
 /// The metadata key whose value lists the keys to publish in TXT records.
 pub(super) const TXT_KEYS_KEY: &str = "dns-txt";
+
+/// Consul has no field for the protocol, so its users mark a UDP service with this tag.
+pub(super) const UDP_TAG: &str = "udp";
 
 pub(super) const DEFAULT_WEIGHT: u16 = 1;
 
@@ -124,6 +157,7 @@ impl Default for Instance {
             host: String::new(),
             drained: None,
             checks: Vec::new(),
+            check: None,
             singleton: false,
             consul: None,
             omits_address: false,
@@ -233,6 +267,11 @@ impl Instance {
     /// Ignores ASCII case, because DNS does.
     pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
+    }
+
+    /// An instance that has only the tag may accept TCP too, as a DNS server does.
+    pub(crate) fn accepts_udp(&self) -> bool {
+        self.udp || self.has_tag(UDP_TAG)
     }
 
     /// The instance's primary socket address, which most machines can reach.

@@ -47,7 +47,7 @@ pub use self::definition::{
 };
 pub use self::drain::{DrainError, OwnDrains};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
-pub use self::instance::{CheckState, Instance, Status};
+pub use self::instance::{CheckKind, CheckState, Instance, Status};
 pub use self::names::{
     InstanceId, NameError, SERVICES_PREFIX, dns_label, key, parse_instance_key,
     parse_registration_key, validate_id, validate_name,

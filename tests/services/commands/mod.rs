@@ -6,6 +6,7 @@
 //! The servers here have mDNS switched off, so that they announce nothing on the real network.
 
 mod checks;
+mod files;
 mod instances;
 mod json;
 mod restarts;

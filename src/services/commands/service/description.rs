@@ -7,10 +7,10 @@ use solder_service_runtime::{Definition, DefinitionError};
 
 use crate::client::local_board::Description;
 
-#[derive(Args)]
+#[derive(Args, Default, PartialEq)]
 pub(crate) struct ServiceArgs {
     /// The service's name. For example, clients reach a service named web on port 8080 at
-    /// `http://web.local:8080`.
+    /// `http://web.local:8080`. 'service add' also takes a file, such as web.json.
     pub(super) service: String,
     /// Distinguish several instances of the service on this board [default: the service's name].
     #[arg(long, value_name = "ID")]
@@ -57,6 +57,10 @@ pub(crate) struct ServiceArgs {
 }
 
 impl ServiceArgs {
+    pub(super) fn has_flags(&self) -> bool {
+        *self != ServiceArgs { service: self.service.clone(), ..ServiceArgs::default() }
+    }
+
     /// Validates the flags together with the `extra` fields.
     pub(super) fn describe(&self, extra: &[(&str, &str)]) -> Result<Description, DefinitionError> {
         let flags = [

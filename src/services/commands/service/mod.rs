@@ -8,6 +8,7 @@
 
 mod description;
 mod drain;
+mod file;
 mod instance;
 mod query;
 mod register;
@@ -32,6 +33,9 @@ pub(crate) enum ServiceCommand {
     ///
     /// All boards can then find the service by name. Adding a service again replaces all its
     /// settings.
+    ///
+    /// If SERVICE ends in .json or contains '/', it is a service definition file in Consul's JSON
+    /// format. The command then takes no other settings, and prints one line for each service.
     Add(ServiceArgs),
     /// List services with their boards, addresses and health.
     List {
@@ -133,6 +137,9 @@ impl InstanceArgs {
 
 pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult {
     match command {
+        ServiceCommand::Add(args) if file::is_path(&args.service) => {
+            register::add_file(&args, session).await
+        }
         ServiceCommand::Add(args) => register::add(&args, session).await,
         ServiceCommand::Remove(instance) => register::remove(&instance, session).await,
         ServiceCommand::Pass(instance) => register::pass(&instance, session).await,

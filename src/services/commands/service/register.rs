@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use solder_cli::{Format, Output, Report, Session};
 use solder_cli_base::{CliError, CliResult, ErrorCode};
+use solder_service_runtime::consul::FileService;
 use solder_service_runtime::{InstanceId, validate_name};
 
-use super::InstanceArgs;
 use super::description::ServiceArgs;
 use super::instance::{InstanceEntry, address_text};
+use super::{InstanceArgs, file};
 use crate::client::listing::{ServiceListing, instances};
 use crate::client::local_board::LocalBoard;
 use crate::client::singletons;
@@ -78,21 +79,53 @@ pub(super) async fn add(args: &ServiceArgs, session: &Session) -> CliResult {
         .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
 
     let board = LocalBoard::find(session).await?;
-    let previous = board.published(&description.id).await;
-    let changed = board.add(&description).await?;
+    add_and_report(&board, &description.id, board.add(&description), session).await
+}
+
+/// Adds the services of a file, and stops at the first service that the board rejects.
+pub(super) async fn add_file(args: &ServiceArgs, session: &Session) -> CliResult {
+    let services = file::read(args)?;
+    let board = LocalBoard::find(session).await?;
+
+    for FileService { id, definition, json, had_token } in &services {
+        if *had_token {
+            errln!("Warning: Solder ignores the token of {}. Remove it from the file", id.id);
+        }
+        if let Some(warning) = definition.txt_warning() {
+            errln!("Warning: {warning}");
+        }
+
+        let adding = async {
+            let name_service = |message: &str| format!("cannot add {}: {message}", id.id);
+            board.add_from_consul(json).await.map_err(|error| error.map_message(name_service))
+        };
+        add_and_report(&board, id, adding, session).await?;
+    }
+    Ok(())
+}
+
+/// `adding` sends the request, and returns whether that was a change.
+async fn add_and_report(
+    board: &LocalBoard<'_>,
+    id: &InstanceId,
+    adding: impl Future<Output = CliResult<bool>>,
+    session: &Session,
+) -> CliResult {
+    let previous = board.published(id).await;
+    let changed = adding.await?;
 
     // The board checks an unhealthy instance again, so its published error may be out of date.
     if let Some(previous) = previous
         && !previous.healthy
         && previous.drained.is_none()
     {
-        board.wait_for_change(&description.id, &previous).await;
+        board.wait_for_change(id, &previous).await;
     }
 
     let board_name = board.name().await?;
-    let instance = board.wait_for_first_check(&description.id).await;
+    let instance = board.wait_for_first_check(id).await;
     let report = AddReport {
-        entry: InstanceEntry::new(&description.id, &board_name, instance.as_ref()),
+        entry: InstanceEntry::new(id, &board_name, instance.as_ref()),
         published: instance.is_some(),
     };
     session.printer().print_change(&report, changed)

@@ -19,6 +19,7 @@ use solder_cli_base::{CliError, CliResult};
 use solder_client::internal::TemporaryInstance;
 
 use super::description::ServiceArgs;
+use super::file;
 use crate::client::local_board::{Description, LocalBoard};
 
 pub(super) async fn run(args: ServiceArgs, command: &[OsString], session: &Session) -> CliResult {
@@ -49,6 +50,11 @@ pub(super) async fn run(args: ServiceArgs, command: &[OsString], session: &Sessi
 
 /// Builds and validates the settings of a temporary service with a heartbeat check.
 fn describe_with_heartbeat(args: &ServiceArgs) -> CliResult<Description> {
+    if file::is_path(&args.service) {
+        let message = "only `solder service add` reads a file. Pass the service's name instead";
+        return Err(CliError::usage(message));
+    }
+
     let ServiceArgs { check, interval, timeout, failures, .. } = args;
     let given =
         [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];

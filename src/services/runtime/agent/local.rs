@@ -138,6 +138,10 @@ impl LocalInstance {
 
         if detail == Detail::Latest || self.publishes_checks() {
             instance.checks = self.check_states(detail);
+        } else if let [check] = &self.service.checks[..]
+            && !instance.web
+        {
+            instance.check = Some(check.probe.check_kind());
         }
         instance
     }

@@ -17,7 +17,7 @@ use super::board::BoardFacts;
 use super::drains::Drains;
 use super::local::{Detail, LocalInstance};
 use super::monitor::Monitor;
-use crate::instance::{OUTPUT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::instance::{OUTPUT_BYTES_MAX, UDP_TAG, VALUE_BYTES_MAX};
 use crate::publisher::{ServiceKey, ServicePublisher};
 use crate::{HealthyNames, Instance, InstanceId};
 
@@ -164,8 +164,10 @@ impl Publication {
         let mut usable = Vec::new();
         for (id, local) in monitor.instances() {
             if local.error().is_none() && self.drains.own.reason(id).is_none() {
-                // Tags are not announced, and can take most of an instance's memory.
-                let instance = Instance { tags: Vec::new(), ..local.service.instance() };
+                // No other tag affects the announcement, and tags can take much memory.
+                let mut instance = local.service.instance();
+                instance.tags.retain(|tag| tag.eq_ignore_ascii_case(UDP_TAG));
+                instance.tags.shrink_to_fit();
                 usable.push((local.service.id.clone(), instance));
             }
         }

@@ -12,7 +12,7 @@ use solder_mdns::{
 
 use crate::{Instance, InstanceId, dns_label};
 
-/// The limits for listed instances, the types of each, and the addresses of all names. Multicast is
+/// The limits for listed instances, the chosen types of each, and the addresses of all names. Multicast is
 /// slow on Wi-Fi, and avahi allows a client only 1024 groups of records.
 pub(super) const LISTED_MAX: usize = 100;
 const TYPES_MAX: usize = 2;
@@ -205,10 +205,14 @@ fn service_types(service: &str, instance: &Instance) -> BTreeSet<ServiceType> {
         return types.split([',', ' ']).filter_map(ServiceType::parse).take(TYPES_MAX).collect();
     }
 
-    let protocol = if instance.udp { "_udp" } else { "_tcp" };
-    let mut types = vec![format!("_{}.{protocol}", type_name(service))];
-    if instance.web && !instance.udp {
-        types.push("_http._tcp".to_owned());
+    let name = type_name(service);
+    let mut types = Vec::new();
+    if instance.accepts_udp() {
+        types.push(format!("_{name}._udp"));
+    }
+    if !instance.udp {
+        types.push(format!("_{name}._tcp"));
+        types.extend(instance.web.then(|| "_http._tcp".to_owned()));
     }
     types.iter().filter_map(|text| ServiceType::parse(text)).collect()
 }
@@ -256,6 +260,7 @@ mod tests {
             ("app__db", r#"{"port": 1}"#, "_app-db._tcp"),
             ("1234", r#"{"port": 1}"#, "_svc-1234._tcp"),
             ("ntp", r#"{"port": 1, "udp": true}"#, "_ntp._udp"),
+            ("sip", r#"{"port": 1, "tags": ["UDP"]}"#, "_sip._tcp _sip._udp"),
             ("shop", r#"{"port": 1, "web": true}"#, "_http._tcp _shop._tcp"),
             ("http", r#"{"port": 1, "web": true}"#, "_http._tcp"),
             ("printer", r#"{"port": 1, "meta": {"dns-sd": "_ipp._tcp"}}"#, "_ipp._tcp"),

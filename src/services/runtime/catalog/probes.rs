@@ -38,7 +38,7 @@ impl Endpoint {
     /// Returns `None` if the instance is already known to be unhealthy, or has no IP address.
     pub(super) fn of_healthy(instance: &Instance) -> Option<Endpoint> {
         let address = instance.socket_addr().filter(|_| instance.healthy)?;
-        Some(Endpoint { address, udp: instance.udp })
+        Some(Endpoint { address, udp: instance.accepts_udp() })
     }
 
     /// Connects by TCP. For a service that uses UDP or has no port, a refused connection counts as

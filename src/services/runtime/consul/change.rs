@@ -15,15 +15,15 @@ use super::output::Response;
 use super::{Consul, ConsulError, service_keys};
 use crate::instance::DEFAULT_WEIGHT;
 use crate::{
-    CheckDefinition, CheckState, DrainError, Entry, InstanceId, Query, ServiceRequest, Status, key,
-    singletons_on,
+    CheckDefinition, CheckState, DrainError, Entry, InstanceId, Query, ServiceRequest, Status,
+    UNCHANGED_MARKER, key, singletons_on,
 };
 
 const DRAIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// `id` is the ID of an instance. A drain without a reason ends the drain.
 pub(super) enum Change {
-    Register { instance: InstanceId, request: ServiceRequest },
+    Register { instance: InstanceId, request: ServiceRequest, reports_unchanged: bool },
     Deregister { id: String },
     AddCheck { id: String, check: Box<CheckDefinition> },
     RemoveCheck { check: String },
@@ -93,8 +93,14 @@ impl Consul<'_> {
         target: Option<InstanceId>,
     ) -> Result<Response, ConsulError> {
         match (target, change) {
-            (_, Change::Register { instance, request }) => {
+            (_, Change::Register { instance, request, reports_unchanged }) => {
+                let definition = || self.services.definition(&instance.id);
+                let previous = if reports_unchanged { definition().await } else { None };
+
                 self.send(&instance, request).await?;
+                if previous.is_some() && previous == definition().await {
+                    return Ok(Response::text(UNCHANGED_MARKER));
+                }
             }
             (Some(target), Change::Deregister { .. }) => {
                 self.send(&target, ServiceRequest::Remove).await?;

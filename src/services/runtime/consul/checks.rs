@@ -3,9 +3,8 @@
 //! Clients compute an instance's health from its list of checks. So everything that takes an
 //! instance out of DNS must appear here as a critical check, including drains and offline boards.
 //!
-//! For a service that was added with Solder's own commands or config file, the catalog lists a
-//! passing check only if it is an HTTP check. `Output` changes only with the status, to spare the
-//! SD cards. It is empty for a passing HTTP or TCP check.
+//! `Output` changes only with the status, to spare the SD cards. It is empty for a passing HTTP or
+//! TCP check.
 
 use std::borrow::Cow;
 
@@ -13,7 +12,7 @@ use serde::Serialize;
 
 use super::nodes::{NODE_INDEX, Node};
 use super::output::EmptyObject;
-use crate::{CheckState, Entry, Status};
+use crate::{CheckKind, CheckState, Entry, Status};
 
 const MAINTENANCE: &str = "maintenance";
 
@@ -35,7 +34,7 @@ pub(super) struct CheckRow<'a> {
     kind: &'a str,
     definition: EmptyObject,
     create_index: u64,
-    modify_index: u64,
+    pub(super) modify_index: u64,
 }
 
 impl<'a> CheckRow<'a> {
@@ -80,16 +79,20 @@ impl<'a> CheckRow<'a> {
             self.name = Cow::from(&state.name);
         }
 
-        let kind = match state.kind.as_str() {
-            "heartbeat" => "ttl",
-            "program" => "script",
-            kind => kind,
-        };
+        let kind = consul_kind(&state.kind);
         CheckRow { status: state.status, notes: &state.notes, output: &state.output, kind, ..self }
     }
 
     pub(super) fn is_maintenance(&self) -> bool {
         self.kind == MAINTENANCE
+    }
+}
+
+fn consul_kind(kind: &str) -> &str {
+    match kind {
+        "heartbeat" => "ttl",
+        "program" => "script",
+        kind => kind,
     }
 }
 
@@ -154,13 +157,14 @@ pub(super) fn instance_checks<'a>(node: &'a Node, entry: &'a Entry) -> Vec<Check
         instance.checks.iter().map(|state| default_check().with_state(state)).collect();
 
     // Most instances publish only their overall health, and no list of checks.
-    let kind = if instance.web { "http" } else { "" };
+    let only_check = if instance.web { Some(CheckKind::Http) } else { instance.check };
+    let kind = only_check.map_or("", |kind| consul_kind(kind.name()));
     let is_failing = !instance.healthy && instance.drained.is_none();
     if is_failing && worst_status(&checks) != Status::Critical {
         let failure = CheckRow { output: &instance.error, kind, ..default_check() };
         checks.retain(|check| check.id != failure.id);
         checks.push(failure);
-    } else if checks.is_empty() && instance.web && !entry.is_offline {
+    } else if checks.is_empty() && only_check.is_some() && !entry.is_offline {
         checks.push(CheckRow { status: Status::Passing, kind, ..default_check() });
     }
 

@@ -44,6 +44,7 @@ pub use self::error::ConsulError;
 pub use self::filter::{Filter, FilterError};
 pub use self::output::{Body, Outcome, Response};
 use self::parameters::{Parameters, Selection};
+pub use self::registration::{FileError, FileService, parse_file};
 use self::request::Call;
 pub use self::request::Request;
 pub use self::status::Membership;

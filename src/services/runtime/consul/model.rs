@@ -13,7 +13,7 @@ use super::DATACENTER;
 use super::checks::{CheckRow, instance_checks, node_checks, service_id, worst_status};
 use super::nodes::{NODE_INDEX, Node, instance_address};
 use super::output::{EmptyObject, encode};
-use crate::definition::TaggedAddress;
+use crate::definition::{ConsulSettings, TaggedAddress};
 use crate::{Entry, Instance, InstanceId, Status};
 
 /// The kinds of row that a filter can apply to.
@@ -30,7 +30,10 @@ impl RowKind {
     /// Returns the JSON of a row that has every field.
     pub(super) fn example(self) -> Vec<u8> {
         let node = Node::default();
-        let entry = unpublished_entry(InstanceId::new("", ""), Instance::default(), &node);
+        let tagged_addresses = [(String::new(), TaggedAddress::default())].into();
+        let settings = ConsulSettings { tagged_addresses, ..ConsulSettings::default() };
+        let instance = Instance { consul: Some(Box::new(settings)), ..Instance::default() };
+        let entry = unpublished_entry(InstanceId::new("", ""), instance, &node);
 
         match self {
             RowKind::Node => encode(&NodeRow::new(&node)),

@@ -23,6 +23,9 @@ pub(super) struct Parameters {
     pub(super) wants_text: bool,
     /// A registration removes the checks that it does not list.
     pub(super) replaces_checks: bool,
+    /// The response to a registration says if nothing has changed. Only `solder service add` asks
+    /// for this.
+    pub(super) reports_unchanged: bool,
     /// Whether maintenance starts or ends.
     pub(super) enable: Option<bool>,
     /// The reason for maintenance, or the output of a check.
@@ -62,6 +65,7 @@ impl Parameters {
             "passing" => self.selection.passing_only = value.is_empty() || boolean()?,
             "consistent" => self.is_consistent = value.is_empty() || boolean()?,
             "replace-existing-checks" => self.replaces_checks = value.is_empty() || boolean()?,
+            "report-unchanged" => self.reports_unchanged = true,
             // Some libraries send the options that are not set, without a value.
             _ if value.is_empty() => {}
 

@@ -142,7 +142,7 @@ fn parse_change(
             } else {
                 ServiceRequest::AddKeepingChecks(definition)
             };
-            Change::Register { instance, request }
+            Change::Register { instance, request, reports_unchanged: parameters.reports_unchanged }
         }
         ["service", "deregister", rest @ ..] => Change::Deregister { id: id(rest)? },
         ["service", "maintenance", rest @ ..] => {

@@ -199,7 +199,7 @@ impl View {
         out.raw(b"[");
         if self.query.lists_node_checks() {
             for node in self.nodes.by_name.values().filter(|node| self.query.selects_node(node)) {
-                self.write_check_rows(node_checks(node, node.is_offline), out).await?;
+                self.write_check_rows(self.checks_of_node(node), out).await?;
             }
         }
 
@@ -211,6 +211,19 @@ impl View {
         }
         out.raw(b"]");
         Ok(())
+    }
+
+    /// Traefik reloads only if the list of all checks or of all service names changes, and an
+    /// instance without a check affects neither list. So in the list of all checks, those of the
+    /// nodes have the index of the whole catalog.
+    fn checks_of_node<'a>(&self, node: &'a Node) -> Vec<CheckRow<'a>> {
+        let mut checks = node_checks(node, node.is_offline);
+        if matches!(&self.query, CatalogQuery::ChecksInState(state) if state == "any") {
+            for check in &mut checks {
+                check.modify_index = self.index;
+            }
+        }
+        checks
     }
 
     async fn write_check_rows(

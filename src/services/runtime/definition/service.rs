@@ -261,7 +261,7 @@ impl Check {
             id: self.id.clone(),
             name: self.name.clone(),
             notes: self.notes.to_string(),
-            kind: self.probe.kind_name().to_owned(),
+            kind: self.probe.check_kind().name().to_owned(),
             status,
             output: output.to_owned(),
         }

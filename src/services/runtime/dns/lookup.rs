@@ -6,7 +6,7 @@ use solder_base::types::Error;
 
 use super::message::Records;
 use super::question::QueryTarget;
-use crate::{Catalog, Entry, Query, dns_label};
+use crate::{Catalog, Entry, Instance, Query, dns_label};
 
 pub(super) async fn lookup(catalog: &Catalog, target: &QueryTarget) -> Result<Records, Error> {
     Ok(match target {
@@ -35,13 +35,18 @@ async fn service_records(
 
     let query = Query { service: Some(service), tags: tags.to_vec(), ..Query::default() };
     let mut entries = catalog.list(&query).await?.entries;
-    entries.retain(|entry| !entry.is_offline && udp.is_none_or(|udp| entry.instance.udp == udp));
+    let has_protocol = |instance: &Instance| match udp {
+        Some(true) => instance.accepts_udp(),
+        Some(false) => !instance.udp,
+        None => true,
+    };
+    entries.retain(|entry| !entry.is_offline && has_protocol(&entry.instance));
 
     // The name exists even if none of its instances is usable.
     let exists = !entries.is_empty();
     entries.retain(|entry| entry.is_usable());
 
-    Ok(Records { exists, instances: weighted_shuffle(entries), addresses: Vec::new() })
+    Ok(Records { exists, instances: weighted_shuffle(entries), ..Records::default() })
 }
 
 async fn board_records(catalog: &Catalog, label: &str) -> Result<Records, Error> {
@@ -75,7 +80,7 @@ fn weighted_shuffle(instances: Vec<Rc<Entry>>) -> Vec<Rc<Entry>> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::{Instance, InstanceId};
+    use crate::InstanceId;
 
     pub(in crate::dns) fn entry(instance: Instance) -> Rc<Entry> {
         let id = InstanceId { service: "web".into(), id: "web".into() };

@@ -4,9 +4,10 @@
 //! DNS with larger UDP packets and more response codes. A client enables it by adding an *OPT*
 //! record to its query, and the response must then have an OPT record too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::slice;
 
 use domain::base::iana::{Class, Opcode, OptRcode, Rcode};
 use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError};
@@ -18,10 +19,10 @@ use domain::base::{
     Ttl,
 };
 use domain::rdata::rfc1035::TxtBuilder;
-use domain::rdata::{A, Aaaa, Ns, Soa, Srv, Txt};
+use domain::rdata::{A, Aaaa, Cname, Ns, Soa, Srv, Txt};
 
 use super::question::{QueryTarget, ZONE, address_name, parse_target};
-use crate::Entry;
+use crate::{Entry, Instance};
 
 /// How long resolvers may cache a response. They return a failed service for at most this long.
 const TTL: Ttl = Ttl::from_secs(5);
@@ -74,6 +75,14 @@ pub struct Records {
     /// The service instances, in response order.
     pub instances: Vec<Rc<Entry>>,
     pub addresses: Vec<IpAddr>,
+    /// What the instances' host names resolve to.
+    pub hosts: BTreeMap<String, Host>,
+}
+
+pub struct Host {
+    pub addresses: Vec<IpAddr>,
+    /// The name outside the zone that this name is, or leads to.
+    pub alias: Option<String>,
 }
 
 /// Parses a query. If the query is rejected, the error is the response to send. An empty error
@@ -211,11 +220,7 @@ impl Query<'_> {
         let mut additional = authority.additional();
         if is_complete && self.question.qtype() == Rtype::SRV {
             // These addresses only save the client further queries, so omit those that do not fit.
-            for address in distinct(records.instance_addresses()) {
-                if add_srv_address(&mut additional, address).is_err() {
-                    break;
-                }
-            }
+            let _ = add_srv_addresses(&mut additional, records);
         }
 
         finish(additional, self.edns, code.into())
@@ -227,6 +232,12 @@ impl Query<'_> {
         answer: &mut AnswerBuilder<Buffer>,
         records: &Records,
     ) -> Result<(), PushError> {
+        if matches!(self.question.qtype(), Rtype::A | Rtype::AAAA | Rtype::CNAME)
+            && let Some(alias) = records.alias()
+        {
+            return answer.push((self.question.qname(), TTL, Cname::new(parse_name(alias))));
+        }
+
         let record_types = match self.question.qtype() {
             Rtype::ANY => &[Rtype::A, Rtype::AAAA, Rtype::SRV, Rtype::TXT, Rtype::SOA][..],
             record_type => &[record_type],
@@ -282,47 +293,67 @@ impl Query<'_> {
 }
 
 impl Records {
-    /// The primary address of each instance that has an address.
-    fn instance_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.instances.iter().filter_map(|entry| entry.instance.addresses.first().copied())
+    /// Returns the host name of each instance that has no IP address.
+    pub(super) fn host_names(&self) -> impl Iterator<Item = &str> {
+        let instances = self.instances.iter().map(|entry| &entry.instance);
+        instances.filter(|instance| instance.addresses.is_empty()).map(|instance| &*instance.host)
     }
 
-    /// Like `instance_addresses`, but omits the standbys if another instance has an address. Listing
+    /// Returns an instance's primary address, or else the addresses of its host name.
+    fn addresses_of<'a>(&'a self, instance: &'a Instance) -> &'a [IpAddr] {
+        match instance.addresses.first() {
+            Some(address) => slice::from_ref(address),
+            None => self.hosts.get(&instance.host).map_or(&[], |host| &host.addresses),
+        }
+    }
+
+    /// Returns the name's addresses. Omits the standbys if another instance has an address. Listing
     /// them last is not enough, because resolvers reorder addresses.
-    fn preferred_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn preferred_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let instances = self.instances.iter().map(|entry| &entry.instance);
         let has_primary = instances
             .clone()
-            .any(|instance| !instance.is_standby() && !instance.addresses.is_empty());
+            .any(|instance| !instance.is_standby() && !self.addresses_of(instance).is_empty());
 
-        instances
-            .filter(move |instance| !has_primary || !instance.is_standby())
-            .filter_map(|instance| instance.addresses.first().copied())
+        let preferred = instances.filter(move |instance| !has_primary || !instance.is_standby());
+        preferred.flat_map(|instance| self.addresses_of(instance)).chain(&self.addresses).copied()
+    }
+
+    /// If this board has found no address, returns a name that the client's resolver may know.
+    pub(super) fn alias(&self) -> Option<&str> {
+        let alias = self.host_names().find_map(|name| self.hosts.get(name)?.alias.as_deref())?;
+        self.preferred_addresses().next().is_none().then_some(alias)
     }
 }
 
-/// Returns the addresses of one family, without duplicates.
+/// Returns the addresses of one family. Several instances may run on one machine, so this skips
+/// repeated addresses.
 fn addresses(records: &Records, is_v4: bool) -> impl Iterator<Item = IpAddr> {
-    let all = records.preferred_addresses().chain(records.addresses.iter().copied());
-    distinct(all.filter(move |address| address.is_ipv4() == is_v4))
-}
-
-/// Skips repeated addresses. Several instances may run on one machine.
-fn distinct(addresses: impl Iterator<Item = IpAddr>) -> impl Iterator<Item = IpAddr> {
     let mut seen = BTreeSet::new();
-    addresses.filter(move |address| seen.insert(*address))
+    let all = records.preferred_addresses();
+    all.filter(move |address| address.is_ipv4() == is_v4 && seen.insert(*address))
 }
 
-/// Adds the address record for the target of an SRV record.
-fn add_srv_address(
+/// Adds the address records for the targets of the SRV records.
+fn add_srv_addresses(
     section: &mut AdditionalBuilder<Buffer>,
-    address: IpAddr,
+    records: &Records,
 ) -> Result<(), PushError> {
-    let target = parse_name(&address_name(address));
-    match address {
-        IpAddr::V4(address) => section.push((target, TTL, A::new(address))),
-        IpAddr::V6(address) => section.push((target, TTL, Aaaa::new(address))),
+    let mut seen = BTreeSet::new();
+    for Entry { instance, .. } in records.instances.iter().map(Rc::as_ref) {
+        let target = srv_target(instance);
+        if !seen.insert(target.clone()) {
+            continue;
+        }
+
+        for &address in records.addresses_of(instance) {
+            match address {
+                IpAddr::V4(address) => section.push((&target, TTL, A::new(address)))?,
+                IpAddr::V6(address) => section.push((&target, TTL, Aaaa::new(address)))?,
+            }
+        }
     }
+    Ok(())
 }
 
 /// Returns the name `PREFIX.solder.internal`, or the zone's own name if `prefix` is empty.
@@ -341,15 +372,18 @@ fn start_of_authority() -> Soa<Name<Vec<u8>>> {
     Soa::new(zone_name("localhost"), zone_name("root"), Serial(1), TTL, TTL, TTL, TTL)
 }
 
-/// Returns an instance's SRV record. Its target is the name of its address, or else its host name.
 fn srv_record(entry: &Entry) -> Srv<Name<Vec<u8>>> {
     let instance = &entry.instance;
-    let target = match instance.addresses.first() {
+    let priority = if instance.is_standby() { SRV_STANDBY_PRIORITY } else { SRV_PRIORITY };
+    Srv::new(priority, instance.current_weight(), instance.port, srv_target(instance))
+}
+
+/// Returns the name of an instance's address, or else its host name.
+fn srv_target(instance: &Instance) -> Name<Vec<u8>> {
+    match instance.addresses.first() {
         Some(&address) => parse_name(&address_name(address)),
         None => parse_name(&instance.host),
-    };
-    let priority = if instance.is_standby() { SRV_STANDBY_PRIORITY } else { SRV_PRIORITY };
-    Srv::new(priority, instance.current_weight(), instance.port, target)
+    }
 }
 
 /// Returns the TXT record with an instance's public metadata, or `None` if it has none.
@@ -371,7 +405,6 @@ fn txt_record(entry: &Entry) -> Option<Txt<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Instance;
     use crate::dns::lookup::tests::entry;
 
     const QUERY_ID: u8 = 7;
@@ -424,7 +457,7 @@ mod tests {
             instances.push(entry(instance));
         }
 
-        Records { exists: count > 0, instances, addresses: Vec::new() }
+        Records { exists: count > 0, instances, ..Records::default() }
     }
 
     fn udp_response(query: &[u8], records: &Records) -> Vec<u8> {
@@ -494,6 +527,23 @@ mod tests {
 
         records.instances.remove(0);
         assert_eq!(answer_count(Rtype::A, &records), 2);
+    }
+
+    #[test]
+    fn a_host_name_is_an_alias_only_if_no_address_is_known() {
+        let types = |records: &Records| {
+            let response = udp_response(&query_for("web.solder.internal", Rtype::A, None), records);
+            let answers = Message::from_slice(&response).expect("a packet").answer();
+            Vec::from_iter(answers.expect("answers").map(|it| it.expect("a record").rtype()))
+        };
+        let mut records = boards(1);
+        records.instances.push(entry(Instance { host: "nas.lan".into(), ..Instance::default() }));
+        let unknown = Host { addresses: Vec::new(), alias: Some("nas.lan".into()) };
+        records.hosts.insert("nas.lan".into(), unknown);
+        assert_eq!(types(&records), [Rtype::A]);
+
+        records.instances.remove(0);
+        assert_eq!(types(&records), [Rtype::CNAME]);
     }
 
     #[test]

@@ -10,16 +10,17 @@
 //! Queries for all other names are refused, so this is not an open resolver.
 //!
 //! ```text
-//!   sockets --> serve --> message, question: parse --> lookup --> message: build the response
+//!   sockets --> serve --> message, question: parse --> lookup, hosts --> message: the response
 //! ```
 
+mod hosts;
 mod lookup;
 mod message;
 mod question;
 mod serve;
 mod sockets;
 
-pub use self::message::{Query, Records, Transport, parse_query};
+pub use self::message::{Host, Query, Records, Transport, parse_query};
 pub use self::serve::serve;
 pub use self::sockets::{DnsBindError, DnsSockets, bind};
 use crate::{Entry, dns_label};

@@ -16,10 +16,12 @@ use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _};
 use smol::LocalExecutor;
 use socket_pktinfo::PktInfo;
 use solder_base::signal::within;
+use solder_base::types::Error;
 use solder_member::Cluster;
 
+use super::hosts::HostResolver;
 use super::lookup::lookup;
-use super::message::{Transport, parse_query};
+use super::message::{Query, Records, Transport, parse_query};
 use super::sockets::{DnsSockets, QuerySocket};
 use crate::Catalog;
 
@@ -29,8 +31,8 @@ const QUERIES_PER_TURN: usize = 32;
 /// The size of the UDP receive buffer. No useful query is longer.
 const QUERY_BYTES_MAX: usize = 4096;
 
-/// How many queries can wait while this board probes instances. Further queries are dropped, and
-/// clients retry.
+/// How many queries can wait while this board probes instances or resolves host names. Further
+/// queries are dropped, and clients retry.
 const PENDING_MAX: usize = 64;
 
 /// The maximum number of TCP connections. A client needs only one, briefly.
@@ -45,6 +47,7 @@ struct DnsServer {
     cluster: Cluster,
     catalog: Rc<Catalog>,
     executor: Rc<LocalExecutor<'static>>,
+    hosts: HostResolver,
     udp: QuerySocket,
     /// Each pending query holds a clone, so the reference count is their number.
     pending: Rc<()>,
@@ -57,8 +60,14 @@ pub async fn serve(
     catalog: Rc<Catalog>,
     executor: Rc<LocalExecutor<'static>>,
 ) {
-    let server =
-        Rc::new(DnsServer { cluster, catalog, executor, udp: sockets.udp, pending: Rc::new(()) });
+    let server = Rc::new(DnsServer {
+        cluster,
+        catalog,
+        executor,
+        hosts: HostResolver::default(),
+        udp: sockets.udp,
+        pending: Rc::new(()),
+    });
     zip(serve_udp(&server), serve_tcp(&server, &sockets.tcp)).await;
 }
 
@@ -74,8 +83,7 @@ async fn serve_udp(server: &Rc<DnsServer>) {
             let Ok((length, packet)) = server.udp.try_receive(&mut buffer) else { break };
             let query = &buffer[..length];
 
-            if server.cluster.is_current() {
-                let response = server.respond(query, Transport::Udp).await;
+            if let Some(response) = server.respond_without_waiting(query).await {
                 server.udp.reply(&response, &packet);
             } else {
                 reply_in_background(server, query.to_vec(), packet);
@@ -84,8 +92,7 @@ async fn serve_udp(server: &Rc<DnsServer>) {
     }
 }
 
-/// Gives a query its own task. A board that does not receive the cluster's changes must first probe
-/// whether the service's instances respond, which takes time.
+/// Gives a query its own task, so that it does not delay other queries.
 fn reply_in_background(server: &Rc<DnsServer>, query: Vec<u8>, packet: PktInfo) {
     if Rc::strong_count(&server.pending) > PENDING_MAX {
         return;
@@ -159,12 +166,37 @@ impl DnsServer {
             Err(rejection) => return rejection,
         };
 
+        let finding = async {
+            let mut records = lookup(&self.catalog, &query.target).await?;
+            self.hosts.resolve(&self.catalog, &mut records).await?;
+            Ok(records)
+        };
+        to_response(&query, finding.await, transport)
+    }
+
+    /// Like `respond` for UDP, but returns `None` if the response depends on another machine. It
+    /// does if an instance has a host name. Also, a board that does not receive the cluster's
+    /// changes must first probe whether the instances respond.
+    async fn respond_without_waiting(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let query = match parse_query(query) {
+            Ok(_) if !self.cluster.is_current() => return None,
+            Ok(query) => query,
+            Err(rejection) => return Some(rejection),
+        };
+
         match lookup(&self.catalog, &query.target).await {
-            Ok(records) => query.response(&records, transport),
-            Err(error) => {
-                log::debug!("DNS: cannot look up {:?}: {error}", query.target);
-                query.server_failure()
-            }
+            Ok(records) if records.host_names().next().is_some() => None,
+            result => Some(to_response(&query, result, Transport::Udp)),
+        }
+    }
+}
+
+fn to_response(query: &Query<'_>, result: Result<Records, Error>, transport: Transport) -> Vec<u8> {
+    match result {
+        Ok(records) => query.response(&records, transport),
+        Err(error) => {
+            log::debug!("DNS: cannot look up {:?}: {error}", query.target);
+            query.server_failure()
         }
     }
 }

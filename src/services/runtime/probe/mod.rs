@@ -26,7 +26,7 @@ pub(super) use self::reach::{ForbiddenHost, Reach};
 pub use self::reach::{IpNetwork, ParseNetworkError};
 pub(super) use self::syntax::is_host_name;
 pub(super) use self::url::escape_url;
-use super::{CheckDefinition, DefinitionError, ServiceValueError};
+use super::{CheckDefinition, CheckKind, DefinitionError, ServiceValueError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
@@ -149,18 +149,17 @@ impl Probe {
         matches!(self.kind, ProbeKind::Network(NetworkCheck { protocol: Protocol::Dns { .. }, .. }))
     }
 
-    /// Returns the word for `CheckState::kind`.
-    pub(super) fn kind_name(&self) -> &'static str {
+    pub(super) fn check_kind(&self) -> CheckKind {
         match &self.kind {
-            ProbeKind::Off => "off",
-            ProbeKind::Heartbeat => "heartbeat",
+            ProbeKind::Off => CheckKind::Off,
+            ProbeKind::Heartbeat => CheckKind::Heartbeat,
             ProbeKind::Network(check) => match check.protocol {
-                Protocol::Tcp => "tcp",
-                Protocol::Http(_) => "http",
-                Protocol::Dns { .. } => "dns",
+                Protocol::Tcp => CheckKind::Tcp,
+                Protocol::Http(_) => CheckKind::Http,
+                Protocol::Dns { .. } => CheckKind::Dns,
             },
-            ProbeKind::Unit(_) => "unit",
-            ProbeKind::Program(_) => "program",
+            ProbeKind::Unit(_) => CheckKind::Unit,
+            ProbeKind::Program(_) => CheckKind::Program,
         }
     }
 }

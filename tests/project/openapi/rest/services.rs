@@ -182,6 +182,7 @@ pub(super) fn service_instance_schema() -> Value {
         "drained": string().doc("Present while the instance is drained. The reason may be empty."),
         "checks": array_of(object(check))
             .doc("Absent if `healthy` and `error` have the same facts."),
+        "check": string().doc("The type of the only check, if `checks` and `web` are absent."),
         "singleton": boolean().doc("The instance is a singleton, and its board is the holder."),
         "consul": object(consul).doc("The settings that only Consul's API can set."),
     });

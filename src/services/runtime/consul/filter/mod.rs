@@ -125,20 +125,21 @@ impl Test {
     fn validate(&self, example: &Value) -> Result<(), FilterError> {
         let selector = self.selector.join(".");
 
+        let text = Value::from("");
         let mut value = example;
-        for (position, field) in self.selector.iter().enumerate() {
+        let mut is_map = false;
+        for field in &self.selector {
             // A list stands for its elements.
             let parent = value.get(0).unwrap_or(value);
-            let Some(child) = parent.get(field) else {
-                return Err(FilterError::UnknownField { selector });
+            let child = match parent.as_object() {
+                // A map can have any key. Its values are strings, unless the example shows others.
+                Some(map) if is_map => map.values().next().or(Some(&text)),
+                _ => parent.get(field),
             };
-            value = child;
 
-            // These maps can have any key. Their values are strings, which suit every operator.
-            let is_map = field.ends_with("Meta") || field == "TaggedAddresses";
-            if is_map && position + 2 == self.selector.len() {
-                return Ok(());
-            }
+            let Some(child) = child else { return Err(FilterError::UnknownField { selector }) };
+            value = child;
+            is_map = !is_map && (field.ends_with("Meta") || field.ends_with("TaggedAddresses"));
         }
 
         match self.operator.apply(value) {

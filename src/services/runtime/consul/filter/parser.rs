@@ -7,7 +7,7 @@
 //!   test     = value ["not"] "in" selector
 //!            | selector ("==" | "!=" | ["not"] "contains") value
 //!            | selector "is" ["not"] "empty"
-//!   selector = word { "[" value "]" }         dots separate the fields in the word
+//!   selector = word { "[" value "]" | "." word }     dots separate the fields in a word
 //!   value    = word | "text with escapes" | `raw text`
 //! ```
 
@@ -100,11 +100,16 @@ impl<'a> Parser<'a> {
         let word = self.word("a field name")?;
         let mut selector: Vec<String> = word.split('.').map(str::to_owned).collect();
 
-        while self.take_symbol("[") {
-            selector.push(self.value()?);
-            self.require_symbol("]")?;
+        loop {
+            if self.take_symbol("[") {
+                selector.push(self.value()?);
+                self.require_symbol("]")?;
+            } else if self.take_symbol(".") {
+                selector.extend(self.word("a field name")?.split('.').map(str::to_owned));
+            } else {
+                return Ok(selector);
+            }
         }
-        Ok(selector)
     }
 
     fn value(&mut self) -> Result<String, FilterError> {

@@ -36,6 +36,11 @@ impl Fields {
         found
     }
 
+    /// Like `take`, but keeps the field.
+    pub(super) fn peek(&self, field: &str) -> Option<Value> {
+        Fields(self.0.clone()).take(field)
+    }
+
     pub(super) fn text(&mut self, field: &'static str) -> Result<Option<String>> {
         self.take(field).map(|value| into_text(field, value)).transpose()
     }

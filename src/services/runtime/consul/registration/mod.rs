@@ -4,11 +4,13 @@
 
 mod check;
 mod fields;
+mod file;
 
 use std::collections::BTreeMap;
 
 use self::check::parse_check;
 use self::fields::{Fields, into_object, into_text, is_zero};
+pub use self::file::{FileError, FileService, parse_file};
 use super::checks::{default_check_id, default_check_name};
 use crate::definition::{ConsulSettings, TaggedAddress};
 use crate::instance::DEFAULT_WEIGHT;
@@ -115,7 +117,12 @@ fn take_checks(fields: &mut Fields, service: &str, id: &str) -> Result<Vec<Check
     let is_numbered = values.len() > 1;
     let mut checks = Vec::new();
     for value in values {
-        let mut check = parse_check(Fields(into_object("each check", value)?))?;
+        let mut check_fields = Fields(into_object("each check", value)?);
+        if check_fields.text("ServiceID")?.is_some_and(|owner| owner != id) {
+            return Err(invalid("the ServiceID of a check", "the ID of its service"));
+        }
+
+        let mut check = parse_check(check_fields)?;
         if check.id.is_empty() {
             check.id = default_check_id(id);
             if is_numbered {
@@ -147,6 +154,7 @@ fn take_tagged_addresses(fields: &mut Fields) -> Result<BTreeMap<String, TaggedA
         let mut tagged = Fields(into_object("each tagged address", value)?);
         let address = tagged.text("Address")?.unwrap_or_default();
         let port = tagged.number("Port")?.unwrap_or_default();
+        tagged.reject_rest()?;
         addresses.insert(tag, TaggedAddress { address, port });
     }
     Ok(addresses)
