@@ -99,7 +99,7 @@ def change_instances(solder: str) -> None:
     expect("a failure", {9000})
     with listen(9001):
         expect("a recovery", {9000, 9001})
-        run("put services/web/nas 127.0.0.1:9003")
+        run('put services/web/nas {"addresses":["127.0.0.1"],"port":9003,"tags":["traefik.enable=true"]}')
         expect("a key that a client has written", {9000, 9001, 9003})
         run("service drain --board hall")
         expect("a drained board", {9003})

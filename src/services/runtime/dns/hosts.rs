@@ -6,7 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,9 @@ const RESULT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The most lookups in progress, because each blocks a thread while a DNS server is silent.
 const RUNNING_MAX: usize = 64;
+
+/// What Debian resolves the machine's own name to.
+const OWN_NAME_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// Concurrent queries share the lookup of a name. So no loop arises if the board's resolver
 /// forwards that lookup to this server, as it does with the search domain `solder.internal`.
@@ -85,7 +88,9 @@ impl HostResolver {
     ) -> Result<Host, Error> {
         let labels: Vec<_> = name.split_terminator('.').map(str::to_ascii_lowercase).collect();
         let Some(target) = parse_target(&labels) else {
-            let addresses = self.ask_system(name).await.unwrap_or_default();
+            let found = self.ask_system(name).await.unwrap_or_default();
+            let board_address = || catalog.cluster().service_address();
+            let addresses = for_other_machines(name, found, board_address);
             return Ok(Host { addresses, alias: is_host_name(name).then(|| name.to_owned()) });
         };
 
@@ -134,14 +139,36 @@ impl HostResolver {
     }
 }
 
-/// Omits the addresses that mean something else on other machines. Debian resolves the board's own
-/// name to 127.0.1.1, and Pi-hole resolves a blocked name to 0.0.0.0.
 fn system_addresses(name: &str) -> Vec<IpAddr> {
     let found = (name, 0).to_socket_addrs().unwrap_or_default();
-    let mut addresses: Vec<_> = found.map(|address| address.ip()).collect();
+    found.map(|address| address.ip()).collect()
+}
 
-    if !name.eq_ignore_ascii_case("localhost") {
-        addresses.retain(|address| !address.is_loopback() && !address.is_unspecified());
+/// Replaces or omits the addresses that mean something else on other machines.
+fn for_other_machines(
+    name: &str,
+    found: Vec<IpAddr>,
+    board_address: impl Fn() -> Option<IpAddr>,
+) -> Vec<IpAddr> {
+    let convert = |address: IpAddr| match address {
+        _ if name.eq_ignore_ascii_case("localhost") => Some(address),
+        OWN_NAME_ADDRESS => board_address(),
+        _ if address.is_loopback() || address.is_unspecified() => None,
+        _ => Some(address),
+    };
+    found.into_iter().filter_map(convert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_of_another_machine_has_no_loopback_address() {
+        let board = IpAddr::from([10, 0, 0, 5]);
+        let nas = IpAddr::from([10, 0, 0, 7]);
+        let found = vec![OWN_NAME_ADDRESS, [127, 0, 0, 1].into(), [0, 0, 0, 0].into(), nas];
+
+        assert_eq!(for_other_machines("hall", found, || Some(board)), [board, nas]);
     }
-    addresses
 }
