@@ -103,6 +103,7 @@ const STREAMS: &[&str] = pin_responses! { stream:
     HealthCheckRequest => HealthCheckResponse,
     LeaderRequest => LeaderResponse,
     LeaseKeepAliveRequest => LeaseKeepAliveResponse,
+    RangeRequest => RangeStreamResponse,
     SnapshotRequest => SnapshotResponse,
     WatchRequest => WatchResponse,
 };

@@ -14,7 +14,7 @@ use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, OtherError};
 use solder_client_base::secret::Secret;
-use solder_client_base::tls::{ClientCertificate, Trust, UnknownBoard};
+use solder_client_base::tls::{ClientCertificate, Trust, UnknownBoard, Unsupported};
 
 /// Why a connection to a server of another cluster fails.
 pub(super) const ANOTHER_CA: &str = "the server's certificate is from another CA, so this is a \
@@ -132,6 +132,11 @@ fn explain_tls_error(error: io::Error) -> io::Error {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         )) => "the server's certificate is for another name. Use a name or address that it lists",
+        Some(rustls::Error::InvalidCertificate(cause))
+            if let Some(kind) = Unsupported::from_error(cause) =>
+        {
+            &format!("the server's certificate {}", kind.description())
+        }
         Some(rustls::Error::Other(OtherError(source))) if source.is::<UnknownBoard>() => {
             "the server's key matches no board that this login knows, so no secret was sent. If \
              boards were restored or replaced while this machine was offline, run \

@@ -8,6 +8,7 @@
 //! 4. It drops the events that it has already returned (see `watch_position`).
 
 use std::borrow::Cow;
+use std::mem;
 use std::time::Duration;
 
 use async_io::Timer;
@@ -38,7 +39,7 @@ pub struct Watch<'a> {
     is_established: bool,
     /// Called with the reason, once each time the connection is lost.
     on_disconnect: Option<fn(&ClientError)>,
-    /// If true, send a progress request when the stream opens.
+    /// If true, send a progress request when the stream opens. Its `created` message resets this.
     wants_progress: bool,
     /// If true, use the client's shared stream.
     is_shared: bool,
@@ -159,7 +160,6 @@ impl<'a> Watch<'a> {
             Some(Source::Shared(subscription)) => subscription.next().await?,
             None => {
                 self.source = self.connect().await?;
-                self.wants_progress = false;
                 self.position.on_new_stream();
                 return Ok(None);
             }
@@ -208,8 +208,10 @@ impl<'a> Watch<'a> {
     ) -> Result<Option<WatchResponse>, ClientError> {
         // The first `created` message establishes the watch. Any later one comes from a reconnect.
         let is_reconnect = response.created && self.is_established;
+        let mut wanted_progress = false;
         if response.created {
             self.is_established = true;
+            wanted_progress = mem::take(&mut self.wants_progress);
         }
 
         check_leader(&response)?;
@@ -225,9 +227,18 @@ impl<'a> Watch<'a> {
 
         self.position.advance(&response);
         if is_reconnect && !response.canceled {
-            return Ok(None);
+            return Ok(if wanted_progress { self.progress_from_created(response) } else { None });
         }
         Ok(Some(response))
+    }
+
+    /// A watch that was up to date resumes after the server's revision, and a server reports no
+    /// progress from before a watch's start. The `created` message has the same information.
+    fn progress_from_created(&self, created: WatchResponse) -> Option<WatchResponse> {
+        let revision = created.header.as_ref()?.revision;
+        let is_up_to_date =
+            self.position.revision == revision + 1 && self.request.start_revision <= revision;
+        is_up_to_date.then_some(WatchResponse { created: false, watch_id: -1, ..created })
     }
 }
 

@@ -5,17 +5,22 @@ use super::proto::{Malformed, Wire};
 use super::scalar::{Number, Scalar};
 use super::schema::Schema;
 
+/// The number in `Unknown` for a value that has no 32-bit number, such as an unknown name.
+pub const NO_NUMBER: i32 = i32::MIN;
+
 /// Declares API enums. Each variant has its protobuf number and its name in JSON. The first variant
 /// is the default, and its number is always 0.
 ///
 /// An unknown number is kept as `Unknown`, and the receiver of the message decides what it means.
+/// An unknown name is a decoding error, unless the enum gives a value after `else`. etcd's gateway
+/// reads it as 0, which turns a misspelled `"NOT_EQUAL"` into `EQUAL`.
 macro_rules! enumeration {
     ($(
         $(#[$doc:meta])*
         pub enum $Name:ident {
             $Zero:ident = $zero:literal,
             $($Variant:ident = $number:literal $name:literal,)*
-        }
+        } $(else $fallback:expr;)?
     )*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,11 +62,11 @@ macro_rules! enumeration {
             const KIND: &'static str = "enum";
             const SCHEMA: Schema = Schema::Enum(&[$zero, $($name,)*]);
 
-            /// As in etcd's gateway, an unknown name is zero.
             fn from_text(text: &str) -> Option<$Name> {
                 match text {
+                    $zero => Some($Name::$Zero),
                     $($name => Some($Name::$Variant),)*
-                    _ => Some($Name::$Zero),
+                    _ => None $(.or(Some($fallback)))?,
                 }
             }
 
@@ -76,7 +81,8 @@ macro_rules! enumeration {
             const IS_VARINT: bool = true;
 
             fn from_wire(wire: Wire<'_>) -> Result<$Name, Malformed> {
-                i32::from_wire(wire).map($Name::from_i32)
+                let number = i32::try_from(i64::from_wire(wire)?).unwrap_or(NO_NUMBER);
+                Ok($Name::from_i32(number))
             }
 
             fn wire(&self) -> Wire<'_> {
@@ -87,11 +93,12 @@ macro_rules! enumeration {
 }
 
 enumeration! {
+    // etcd returns the keys for an unknown name, without sorting them.
     pub enum SortOrder {
         None = "NONE",
         Ascend = 1 "ASCEND",
         Descend = 2 "DESCEND",
-    }
+    } else SortOrder::None;
 
     pub enum SortTarget {
         Key = "KEY",
@@ -114,7 +121,7 @@ enumeration! {
         Mod = 2 "MOD",
         Value = 3 "VALUE",
         Lease = 4 "LEASE",
-    }
+    } else CompareTarget::Unknown(NO_NUMBER);
 
     pub enum EventType {
         Put = "PUT",
@@ -124,7 +131,7 @@ enumeration! {
     pub enum FilterType {
         NoPut = "NOPUT",
         NoDelete = 1 "NODELETE",
-    }
+    } else FilterType::Unknown(NO_NUMBER);
 
     pub enum AlarmType {
         None = "NONE",

@@ -6,7 +6,8 @@
 //! Macros generate the routes and the JSON and protobuf codecs:
 //!
 //! - `calls!`: `"HTTP path" = Kind SERVICE.GrpcMethod: Request => Response`. A `Read` is safe to
-//!   retry, and a `Write` is not.
+//!   retry, and a `Write` is not. A call under `streams:` has many responses, and a call without a
+//!   path exists only in gRPC.
 //! - `message!`: `field: Type = protobuf number`.
 //! - `oneof!`: `Variant(Type) = protobuf number "JSON name"`, for fields of which at most one is
 //!   set. A `message enum` is a whole message. The variants of a `part enum` are fields of the
@@ -27,6 +28,10 @@ calls! {
     "/v3/kv/deleterange" = Write KV.DeleteRange: DeleteRangeRequest => DeleteRangeResponse;
     "/v3/kv/txn" = Write KV.Txn: TxnRequest => TxnResponse;
     "/v3/kv/compaction" = Write KV.Compact: CompactionRequest => CompactionResponse;
+}
+
+calls! { streams:
+    "" = ServerStream KV.RangeStream: RangeRequest => RangeStreamResponse;
 }
 
 message! { exhaustive:
@@ -259,5 +264,12 @@ message! { exhaustive:
 
     pub struct CompactionResponse {
         header: Option<ResponseHeader> = 1,
+    }
+}
+
+message! {
+    /// A chunk of a range. Only the last chunk has `header`, `more` and `count`.
+    pub struct RangeStreamResponse {
+        range_response: Option<RangeResponse> = 1,
     }
 }

@@ -140,10 +140,15 @@ fn or_invalid<T: Scalar, E: Error>(
     value: Option<T>,
     token: impl fmt::Debug,
 ) -> Result<Option<T>, E> {
-    match value {
-        Some(value) => Ok(Some(value)),
-        None => Err(E::custom(format_args!("invalid value for {} field: {token:?}", T::KIND))),
+    if value.is_some() {
+        return Ok(value);
     }
+
+    let mut message = format!("invalid value for {} field: {token:?}", T::KIND);
+    if let Schema::Enum(names) = T::SCHEMA {
+        message += &format!(". Use one of {}", names.join(", "));
+    }
+    Err(E::custom(message))
 }
 
 impl Scalar for bool {

@@ -221,6 +221,24 @@ fn accepts_every_json_form_that_etcd_accepts() {
 }
 
 #[test]
+fn an_unknown_enum_value_is_not_the_first_value() {
+    assert!(decode::<RangeRequest>(br#"{"sort_target":"value"}"#).is_err());
+    assert!(decode::<Compare>(br#"{"result":"not_equal"}"#).is_err());
+    assert!(decode::<Permission>(br#"{"permType":"write"}"#).is_err());
+    assert!(decode::<AlarmRequest>(br#"{"action":"activate"}"#).is_err());
+    assert!(decode::<AlarmRequest>(br#"{"alarm":"nospace"}"#).is_err());
+    assert!(decode::<DowngradeRequest>(br#"{"action":"enable"}"#).is_err());
+
+    let unknown = FilterType::Unknown(NO_NUMBER);
+    let watch: WatchCreateRequest = decode(br#"{"filters":["nodelete","NOPUT"]}"#).unwrap();
+    assert_eq!(watch.filters, [unknown, FilterType::NoPut]);
+
+    // The field `filters` with the number 2^32, whose lower 32 bits are zero.
+    let watch: WatchCreateRequest = proto::decode(b"\x28\x80\x80\x80\x80\x10").unwrap();
+    assert_eq!(watch.filters, [unknown]);
+}
+
+#[test]
 fn rejects_invalid_json() {
     let bodies = [
         "null",

@@ -47,7 +47,7 @@ pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed>
 /// Finds the method that `path` names. A standalone discovery server has no gRPC methods.
 ///
 /// An unknown method is `Unimplemented` for every client, with or without a credential. On that
-/// code, Kubernetes falls back from etcd 3.7's `RangeStream` to `Range`.
+/// code, a client of a newer API falls back to an older method.
 fn find_endpoint(api: &Api, path: &str) -> ApiResult<&'static Endpoint> {
     match calls::find_method(path) {
         Some(endpoint) if !api.options.discovery.standalone => Ok(endpoint),

@@ -153,6 +153,9 @@ pub fn check_with_settings(
         settings.warnings.push(format!("on-alert: {error}"));
     }
 
+    let certificate_warnings = tls::inspect_certificates(&reader, &settings)?;
+    settings.warnings.extend(certificate_warnings);
+
     let text = report::text(&settings, &report, &raw);
     Ok((settings, text))
 }

@@ -22,6 +22,7 @@ use rustls::{CertificateError, Error, ServerConfig, ServerConnection};
 use smol::channel::{Receiver, Sender, bounded};
 use socket2::Socket;
 use solder_base::system;
+use solder_base::tls::Unsupported;
 
 /// The first byte of a TLS handshake. No HTTP method begins with it.
 pub(super) const HANDSHAKE_BYTE: u8 = 0x16;
@@ -117,11 +118,8 @@ pub(super) fn describe_failure(error: &io::Error) -> Option<String> {
 }
 
 fn describe_certificate_error(error: &CertificateError) -> String {
-    // rustls exposes this cause only through `Debug`.
-    if format!("{error:?}").contains("UnsupportedCertVersion") {
-        return "its certificate is X.509 v1. Issue it again with an extension, such as \
-                extendedKeyUsage=clientAuth"
-            .into();
+    if let Some(kind) = Unsupported::from_error(error) {
+        return format!("its certificate {}", kind.description());
     }
 
     match error {

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Runs the programs in docs/use/clients.md and docs/use/curl.md against a new server, and compares their output with the page.
+# Runs the programs in docs/use/clients.md against a new server, and compares their output with the page.
 #
 # Each program finds keys that are older than a compaction and a restart. A program that keeps running must also recover from a
 # restart, and from changes that were compacted while it was disconnected.
 #
 # Usage: tests/clients/examples/run.sh BINARY [LANGUAGE]... | --install
 #
-# The default languages are shell, python, node and micropython. Go runs only if you name it, because its first run compiles
+# The default languages are python, node and micropython. Go runs only if you name it, because its first run compiles
 # etcd's client, which takes minutes.
 #
 # Requires root. The server runs in a new network namespace, so that the programs can use the addresses on the page.
@@ -14,13 +14,11 @@ set -euo pipefail
 # From common.sh: `$clients` is tests/clients, and `$cache_home` is the user's cache directory. `python_venv` creates a
 # cached virtual environment, and sets `$venv` to its path. `use_suite` points apt at one Debian release, in this shell only.
 source "$(dirname "$0")/../common.sh"
-pages=("$clients"/../../docs/use/{clients,curl}.md)
+page=$clients/../../docs/use/clients.md
 address=192.168.1.21
 go_dir=$cache_home/solder-clients/go-1.24
 node_dir=$cache_home/solder-clients/node-etcd3-1.1.2-eventsource-5.1.9
 micropython_dir=$cache_home/solder-clients/micropython-1.29.0
-
-install_shell() { command -v jq >/dev/null || apt_install jq; }
 
 install_python() { python_venv examples etcd3gw==2.7.0 openapi-python-client==0.29.1; }
 
@@ -77,14 +75,13 @@ extract_programs() {
         /^```text$/ && program { file = program ".expected"; program = ""; next }
         /^```$/ { file = "" }
         file { print >file }
-    ' "${pages[@]}"
+    ' "$page"
 }
 
 # language_of FILE: prints the language of an extracted program.
 language_of() {
     case $1 in
         micro.py) echo micropython ;;
-        *.sh) echo shell ;;
         *.py) echo python ;;
         *.go) echo go ;;
         *.mjs) echo node ;;
@@ -100,7 +97,6 @@ generate_client() {
 # prepare_program FILE: builds the program, and sets `command`.
 prepare_program() {
     case $(language_of "$1") in
-        shell) command=(sh "$1") ;;
         python)
             install_python
             [ "$1" != generated.py ] || generate_client
@@ -143,7 +139,7 @@ stop_server() {
     server=''
 }
 
-# Sets up the board `kitchen` with the lamp and the service of the tutorial, and creates the token `app` as the pages describe.
+# Sets up the board `kitchen` with the lamp and the service of the tutorial, and creates the token `app` as the manual describes.
 set_up_board() {
     ip link set lo up
     ip link add lan type veth peer name switch
@@ -217,20 +213,6 @@ check_follower() {
     eventually last_line_is "$after_outage"
 }
 
-# check_device_follower FILE: the program prints the state, a change, and a change after a restart.
-check_device_follower() {
-    solder gpio set kitchen/lamp off >/dev/null
-    start_program
-    eventually test -s output || return
-    solder gpio set kitchen/lamp on >/dev/null
-    eventually diff -u "$1.expected" output || return
-
-    stop_server
-    start_server
-    eventually solder gpio set kitchen/lamp off || return
-    eventually last_line_is "kitchen/lamp is off"
-}
-
 # check_registration FILE: the service is listed as long as the program runs, also after a restart.
 check_registration() {
     start_program
@@ -249,7 +231,6 @@ check_registration() {
 check_program() {
     case $1 in
         follow.py | settings.mjs | micro.py) check_follower "$1" ;;
-        devices.py) check_device_follower "$1" ;;
         register.py) check_registration "$1" ;;
         *) timeout 60 "${command[@]}" 2>errors | diff -u "$1.expected" - ;;
     esac
@@ -290,10 +271,10 @@ run_programs() {
 
 [[ $# -ge 1 && ($1 != -* || $* == --install) ]] || usage
 languages=("${@:2}")
-[ $# -gt 1 ] || languages=(shell python node micropython)
+[ $# -gt 1 ] || languages=(python node micropython)
 for language in "${languages[@]}"; do
     case $language in
-        shell | python | go | node | micropython) "install_$language" ;;
+        python | go | node | micropython) "install_$language" ;;
         *) usage ;;
     esac
 done

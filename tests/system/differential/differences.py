@@ -28,11 +28,9 @@ LISTED = [
     "refuses: /kv/.*permission denied .*'empty range'",
     # The request has no credential.
     "refuses: /kv/txn .*user name is empty .*'empty transaction'",
-    # Solder reads the name as NOPUT.
-    "other result: events .*'unknown filter name'",
 ]
 
-# Where etcd 3.5 differs from the source of 3.6, which Solder follows.
+# Where etcd 3.5 differs from 3.6, which Solder follows.
 CHANGED_IN_3_6 = [
     # 3.6 no longer needs the root role for the status.
     "ALLOWS: /maintenance/status 7 etcdserver: permission denied",
@@ -40,6 +38,8 @@ CHANGED_IN_3_6 = [
     "ALLOWS: /maintenance/downgrade 3 etcdserver: invalid downgrade target version",
     # 3.6 gives these errors their gRPC codes.
     rf"other error: /maintenance/(hash|hashkv|snapshot) \d+ etcdserver: {CREDENTIAL_ERROR} / 2 auth: \2",
+    # 3.6 lists all keys as the permission of the root role.
+    "other result: /auth/role/get .*'root role'",
     # 3.6 checks the sort order.
     "(refuses|other error): /kv/(range|txn) 3 etcdserver: invalid sort option",
     # For a watch of all keys from a start key, 3.5 checks only the permission for that key.
@@ -115,6 +115,6 @@ def request_traits(body: Any) -> set[str]:
         "empty password": body.get("password") == "",
         "empty transaction": body == {"compare": [], "success": [], "failure": []},
         "open-ended watch": "watch_id" in body and end == b"\0",
-        "unknown filter name": bool({"BOGUS", "nodelete"} & set(body.get("filters", []))),
+        "root role": body == {"role": "root"},
     }
     return {trait for trait in applies if applies[trait]} | request_traits(list(body.values()))

@@ -55,8 +55,9 @@ class Requests:
     def name(self, names: list[str]) -> str:
         return "" if self.odd("empty-name", 0.05) else self.pick(names)
 
-    def enum(self, names: list[str], unknown_numbers: Sequence[int] = (9, -1)) -> str | int:
-        if self.odd("enum-name"):
+    def enum(self, names: list[str], unknown_numbers: Sequence[int] = (9, -1), misspells: bool = False) -> str | int:
+        """`misspells` is for the fields in which Solder, like etcd, ignores an unknown name."""
+        if misspells and self.odd("enum-name"):
             return self.pick(["BOGUS", names[-1].lower()])
         return self.pick(unknown_numbers) if self.odd("enum-number") else self.pick(names)
 
@@ -83,7 +84,7 @@ class Requests:
             serializable=True,
             keys_only=True,
             count_only=True,
-            sort_order=self.enum(["NONE", "ASCEND", "DESCEND"]),
+            sort_order=self.enum(["NONE", "ASCEND", "DESCEND"], misspells=True),
             min_mod_revision=self.recent_revision(),
             max_mod_revision=self.recent_revision(),
             min_create_revision=self.recent_revision(),
@@ -127,7 +128,7 @@ class Requests:
             prev_kv=True,
             fragment=True,
             start_revision=self.recent_revision(),
-            filters=[self.enum(["NOPUT", "NODELETE"], unknown_numbers=[9])],
+            filters=[self.enum(["NOPUT", "NODELETE"], unknown_numbers=[9], misspells=True)],
         )
 
     def password(self) -> Json:

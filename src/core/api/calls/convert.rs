@@ -10,6 +10,7 @@ use solder_base::types::{
 use solder_client::rpc::{self, CompareOperand, CompareTarget, RequestOp};
 use solder_mvcc::store::{self, RecordRef, RevRecord};
 
+use crate::codec::text::bad_request;
 use crate::codec::{ApiError, ApiResult};
 
 pub(crate) fn header(header: solder_member::Header) -> rpc::ResponseHeader {
@@ -126,7 +127,18 @@ fn txn_op(op: RequestOp, ops_max: usize) -> ApiResult<TxnOp> {
 }
 
 /// Converts and validates a comparison.
-fn compare(request: rpc::Compare) -> Result<Compare, Error> {
+fn compare(mut request: rpc::Compare) -> ApiResult<Compare> {
+    // etcd compares the version if the target's name is unknown. That can only be what the client
+    // meant if the operand is a version.
+    if request.target == CompareTarget::Unknown(rpc::NO_NUMBER) {
+        if !matches!(request.operand, CompareOperand::Version(_)) {
+            return Err(bad_request(
+                "unknown target of a comparison. Use VERSION, CREATE, MOD, VALUE or LEASE",
+            ));
+        }
+        request.target = CompareTarget::Version;
+    }
+
     let has_unknown_target = matches!(request.target, CompareTarget::Unknown(_));
     let result = match request.result {
         // etcd finds an unknown target equal to every operand. `Unknown` always holds, and no
@@ -211,6 +223,14 @@ mod tests {
         for (text, expected) in cases {
             let body = format!(r#"{{"compare":[{{"key":"YQ==",{text}}}]}}"#);
             assert_eq!(parse_txn(&body, 128).unwrap().compare[0].value, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn rejects_a_misspelled_target_instead_of_comparing_the_version() {
+        for operand in [r#","value":"YQ==""#, r#","mod_revision":7"#, ""] {
+            let body = format!(r#"{{"compare":[{{"key":"YQ==","target":"value"{operand}}}]}}"#);
+            assert!(parse_txn(&body, 128).is_err(), "{operand}");
         }
     }
 

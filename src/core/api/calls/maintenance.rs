@@ -93,6 +93,7 @@ impl UnaryHandler for rpc::AlarmRequest {
         let kind = convert::alarm_kind(self.alarm);
 
         let alarms = match (self.action, kind) {
+            _ if matches!(self.alarm, rpc::AlarmType::Unknown(_)) => Vec::new(),
             (rpc::AlarmAction::Get, kind) => list_alarms(api, kind).await?,
             (rpc::AlarmAction::Activate, Some(kind)) => {
                 let request = AlarmRequest { action: AlarmAction::Activate, member, kind };
@@ -102,7 +103,7 @@ impl UnaryHandler for rpc::AlarmRequest {
                 let request = AlarmRequest { action: AlarmAction::Deactivate, member, kind };
                 change_alarm(api, request).await?
             }
-            // An unknown action or alarm type changes nothing.
+            // An unknown action, or one without an alarm type, changes nothing.
             _ => Vec::new(),
         };
 

@@ -22,6 +22,8 @@ mod lease;
 mod lock;
 mod maintenance;
 mod queue;
+#[cfg(feature = "grpc")]
+mod range_stream;
 mod relay;
 mod response;
 mod serve;
@@ -240,6 +242,8 @@ impl Endpoint {
 
 static CALLS: &[Endpoint] = &[
     unary::<rpc::RangeRequest>().on_learners(),
+    #[cfg(feature = "grpc")]
+    stream::<rpc::RangeRequest>(),
     unary::<rpc::PutRequest>(),
     unary::<rpc::DeleteRangeRequest>(),
     unary::<rpc::TxnRequest>(),

@@ -9,7 +9,7 @@
 //! used to add a board, and every board holds all data.
 
 use solder_auth::{Credential, Login, password};
-use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
+use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission, ROOT};
 use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
@@ -214,7 +214,13 @@ impl UnaryHandler for rpc::AuthRoleGetRequest {
         let users = api.member.auth().users_linearizable().await?;
         let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
 
-        let perm = permissions.iter().map(to_rpc_permission).collect();
+        // The root role permits everything, whatever was granted to it.
+        let perm = if self.role == ROOT {
+            let perm_type = PermissionType::ReadWrite;
+            vec![rpc::Permission { perm_type, key: "".into(), range_end: "\0".into() }]
+        } else {
+            permissions.iter().map(to_rpc_permission).collect()
+        };
         Ok(rpc::AuthRoleGetResponse { header: Some(api.header()), perm })
     }
 }

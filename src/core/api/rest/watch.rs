@@ -151,6 +151,11 @@ impl KeyWatch<'_> {
                 WatchUpdate::Events(changes) | WatchUpdate::Fragment(changes) => {
                     seen = changes.last().map_or(seen, |change| change.record.rev.main);
                 }
+                // With this revision as its event ID, a client would resume before its start.
+                WatchUpdate::Progress if message.revision.next() < first => {
+                    event_stream::send_comment(exchange, "still here").await?;
+                    continue;
+                }
                 WatchUpdate::Progress => {
                     if let Ok(Some(etag)) = self.etag_at(message.revision).await {
                         message.revision = etag;

@@ -6,6 +6,7 @@ mod files;
 mod handover;
 mod rule;
 mod trust;
+mod unsupported;
 mod verifier;
 pub mod x509;
 
@@ -16,6 +17,7 @@ pub use self::handover::{
 };
 pub use self::rule::{BOARD_NAME, UnknownBoard, roots, sha256};
 pub use self::trust::{ClientCertificate, Trust};
+pub use self::unsupported::Unsupported;
 pub use self::verifier::{ChainFilter, ServerVerifier};
 pub use self::x509::{Role, Subject, Validity, authority_key_id, check_usable, subject_key_id};
 

@@ -18,10 +18,11 @@ use super::{ANY_VERSION, Clock, FIXED_CLOCK, ServerVerifier, Versions, roots};
 pub enum Trust {
     /// Any server, without authentication.
     Any,
-    /// Servers whose certificate matches their host and was signed by one of these CAs.
+    /// Servers whose certificate matches their host and is one of these certificates, or was
+    /// signed by one.
     Authorities(Vec<CertificateDer<'static>>),
-    /// Like `Authorities`, but also accepts a server that presents one of these certificates as its
-    /// own. MQTT brokers often use self-signed certificates.
+    /// Like `Authorities`, but a server that presents one of these certificates as its own may have
+    /// any name and date. The self-signed certificates of MQTT brokers often name no host.
     Listed(Vec<CertificateDer<'static>>),
     /// Servers whose certificate was signed by the CA with this SHA-256. The server must include
     /// the CA certificate in its chain. The wall clock is not used.
@@ -48,7 +49,10 @@ impl Trust {
         versions: Versions,
     ) -> Result<ClientConfig, String> {
         let rule = self.rule().map_err(|error| error.to_string())?;
-        let verifier = ServerVerifier::with_rule(rule);
+        let mut verifier = ServerVerifier::with_rule(rule);
+        if let Trust::Authorities(authorities) = self {
+            verifier = verifier.with_listed(authorities.clone());
+        }
 
         verifier.config(client_cert, versions, self.clock()).map_err(|error| {
             format!("the certificate and the key cannot be used together: {error}")

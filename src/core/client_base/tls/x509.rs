@@ -5,18 +5,18 @@
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
-use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
-use x509_parser::x509::SubjectPublicKeyInfo;
+use x509_parser::x509::{AttributeTypeAndValue, SubjectPublicKeyInfo};
 
 use super::sha256;
 
-fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
+pub(super) fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     let (_rest, certificate) = X509Certificate::from_der(der).ok()?;
     Some(certificate)
 }
@@ -83,20 +83,25 @@ impl Subject {
     pub fn parse(der: &[u8]) -> Option<Subject> {
         let certificate = parse_certificate(der)?;
 
-        // Only the first attribute of a multi-valued name component, such as `O=a+CN=b`, counts.
-        let attribute = certificate
-            .subject()
-            .iter_rdn()
-            .filter_map(|component| component.iter().next())
-            .filter(|attribute| *attribute.attr_type() == OID_X509_COMMON_NAME)
-            .last()?;
-        let common_name = str::from_utf8(attribute.attr_value().data).ok()?;
+        let common_name = attribute_text(certificate.subject().iter_common_name().last()?)?;
         if common_name.is_empty() {
             return None;
         }
 
         let key_hash = sha256(certificate.public_key().raw);
-        Some(Subject { common_name: common_name.to_owned(), key_hash })
+        Some(Subject { common_name, key_hash })
+    }
+}
+
+/// Decodes the string types that openssl writes, depending on its `string_mask`.
+fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match (attribute.attr_value().tag(), str::from_utf8(bytes)) {
+        (Tag::BmpString, _) => String::from_utf16be(bytes).ok(),
+        (_, Ok(text)) => Some(text.to_owned()),
+        // In practice, this type holds Latin-1.
+        (Tag::T61String, Err(_)) => Some(bytes.iter().copied().map(char::from).collect()),
+        (_, Err(_)) => None,
     }
 }
 

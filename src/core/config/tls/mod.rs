@@ -6,8 +6,10 @@
 mod certificates;
 mod ciphers;
 mod clients;
+mod inspection;
 mod peers;
 
 pub(crate) use self::ciphers::warn_if_peers_exceed;
 pub(crate) use self::clients::{check_plain_urls, client_tls};
+pub(crate) use self::inspection::inspect_certificates;
 pub(crate) use self::peers::peer_tls;

@@ -1,8 +1,5 @@
-//! Replays requests that were recorded from etcd 3.5.30's HTTP/JSON gateway, and compares Solder's
+//! Replays requests that were recorded from etcd 3.6.14's HTTP/JSON gateway, and compares Solder's
 //! responses with the recorded ones.
-//!
-//! Solder follows etcd 3.6, which Debian does not package. Where that version responds differently,
-//! a step also has `expect_3_6`. Those responses are derived from etcd's source, not recorded.
 //!
 //! Each file in `cases/` is a case: a list of steps, which `replay::step` describes. The first word
 //! of its name is its group, such as `kv` or `lease`. Each group is one test against a single

@@ -33,15 +33,17 @@ const LEASE_IDS: [i64; 5] = [7, 8, 9, -5, i64::MAX];
 const NO_LEASE: i64 = 0;
 const UNKNOWN_LEASE_ID: i64 = 12345;
 
-/// The name and the number of a protobuf enum's value. The name `BOGUS` is invalid.
+/// The name and the number of a protobuf enum's value. The name `BOGUS` is invalid, and a value
+/// with an empty name is always sent as a number.
 type EnumValue = (&'static str, i64);
 
-// In the sort options only the name is invalid, because etcd 3.5 does not reject an invalid number.
+// etcd 3.5 does not reject an invalid number in the sort options. Solder rejects an invalid name
+// in most other fields.
 const SORT_ORDERS: [EnumValue; 4] = [("NONE", 0), ("ASCEND", 1), ("DESCEND", 2), ("BOGUS", 0)];
-const SORT_TARGETS: [EnumValue; 6] =
-    [("KEY", 0), ("VERSION", 1), ("CREATE", 2), ("MOD", 3), ("VALUE", 4), ("BOGUS", 0)];
+const SORT_TARGETS: [EnumValue; 5] =
+    [("KEY", 0), ("VERSION", 1), ("CREATE", 2), ("MOD", 3), ("VALUE", 4)];
 const COMPARE_RESULTS: [EnumValue; 5] =
-    [("EQUAL", 0), ("GREATER", 1), ("LESS", 2), ("NOT_EQUAL", 3), ("BOGUS", 4)];
+    [("EQUAL", 0), ("GREATER", 1), ("LESS", 2), ("NOT_EQUAL", 3), ("", 4)];
 const COMPARE_TARGETS: [EnumValue; 5] =
     [("VERSION", 0), ("CREATE", 1), ("MOD", 2), ("VALUE", 3), ("LEASE", 4)];
 const WATCH_FILTERS: [EnumValue; 2] = [("NOPUT", 0), ("NODELETE", 1)];
@@ -208,7 +210,7 @@ impl Generator {
 
         let mut fields = vec![("key", self.key())];
         // A missing `result` means `EQUAL`. An invalid result is always sent.
-        if self.all_but_one_in(5) || result_name == "BOGUS" {
+        if self.all_but_one_in(5) || result_name.is_empty() {
             fields.push(("result", Enum(result_name, result_number)));
         }
         fields.push(("target", Enum(target_name, target_number)));

@@ -57,6 +57,27 @@ fn rejects_an_invalid_first_request_with_status_400() {
 }
 
 #[test]
+fn sends_no_progress_from_before_the_start_of_a_watch() {
+    let server = ApiFixture::start();
+    let requests = [
+        json!({"create_request": {"key": b64(b"a")}}),
+        json!({"create_request": {"key": b64(b"b"), "start_revision": 2}}),
+        json!({"progress_request": {}}),
+    ];
+
+    let mut early = server.watch(&requests);
+    assert_eq!(early.message()["result"]["created"], true);
+    assert_eq!(early.message()["result"]["created"], true);
+    assert!(early.is_quiet());
+
+    server.put("unwatched", "");
+    let mut late = server.watch(&requests);
+    let [_, _, progress] = [(); 3].map(|()| late.message());
+    assert_eq!(progress["result"]["watch_id"], "-1");
+    assert_eq!(progress["result"]["header"]["revision"], "2");
+}
+
+#[test]
 fn sends_progress_when_a_watch_catches_up_without_any_events() {
     let server = ApiFixture::start();
     server.put("unwatched", "");

@@ -3,6 +3,7 @@
 use std::fs;
 
 use smol::future::poll_once;
+use solder_client::rpc::WatchCreateRequest;
 use test_support::{Cluster, Server, wait};
 
 use super::{assert_changes, connect, describe, finish, ok};
@@ -32,6 +33,20 @@ fn reports_the_current_values_and_then_the_changes() {
     ok(kv.put("b", "1"));
     assert_changes(&mut prefix, &["a/10 deleted"]);
     assert_changes(&mut missing, &["b=1"]);
+}
+
+#[test]
+fn a_watch_that_is_up_to_date_gets_the_progress_that_it_requests() {
+    let server = Server::new().started();
+    let client = connect(server.address());
+    let mut watch = client.watch(WatchCreateRequest { key: "a".into(), ..Default::default() });
+    let created = finish(watch.next()).unwrap();
+
+    watch.request_progress();
+    let progress = finish(watch.next()).unwrap();
+
+    assert!(!progress.created && progress.events.is_empty(), "{progress:?}");
+    assert_eq!(progress.header, created.header);
 }
 
 #[test]

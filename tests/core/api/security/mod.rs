@@ -4,6 +4,7 @@
 mod clients;
 mod etcd_name;
 mod jwt;
+mod openssl;
 mod peers;
 mod pki;
 mod requests;

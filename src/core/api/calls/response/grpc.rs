@@ -25,8 +25,8 @@ use solder_client::rpc::{self, Message};
 use solder_mvcc::store::{RangeSlice, RecordBuffer, RecordRef};
 
 use super::{
-    Api, Encoder, Error, Field, HandlerResult, KeyRev, RANGE_KVS, RangeAt, RangeReader,
-    RangeTotals, Value,
+    Api, Encoder, Error, Field, HandlerResult, KeyRev, RANGE_COUNT, RANGE_KVS, RANGE_MORE, RangeAt,
+    RangeReader, RangeTotals, Value,
 };
 use crate::calls::convert;
 use crate::codec::GrpcCall;
@@ -43,6 +43,9 @@ const HEADER_FIELD: u32 = 1;
 
 /// The field number of the list of responses in a TxnResponse.
 const TXN_RESPONSES_FIELD: u32 = 3;
+
+/// The field number of the RangeResponse in a RangeStreamResponse.
+const CHUNK_FIELD: u32 = 1;
 
 /// The fields of a message, in the order in which they are sent.
 pub(super) struct MessagePlan {
@@ -177,6 +180,37 @@ impl MessagePlan {
         grpc.send(writer.out).await?;
         Ok(())
     }
+}
+
+/// Sends the rows as one RangeStreamResponse. `end` has the fields that only the last chunk has.
+pub(in crate::calls) async fn send_range_chunk(
+    rows: RecordBuffer,
+    end: Option<(rpc::ResponseHeader, RangeTotals)>,
+    grpc: &mut GrpcCall<'_>,
+) -> HandlerResult {
+    let mut end_fields = Writer::default();
+    if let Some((header, totals)) = end {
+        end_fields.nested(HEADER_FIELD, &|out| header.put_fields(out));
+        end_fields.given(RANGE_MORE.number, totals.more.into());
+        end_fields.given(RANGE_COUNT.number, totals.count);
+    }
+
+    let bytes = rows.iter().map(row_bytes).sum::<usize>() + end_fields.out.len();
+    let mut writer = Writer::after(GrpcCall::new_message());
+    writer.begin(CHUNK_FIELD, bytes);
+    GrpcCall::set_length(
+        &mut writer.out,
+        Writer::count(|out| out.begin(CHUNK_FIELD, bytes)) + bytes,
+    );
+
+    for row in rows.iter() {
+        write_row(RANGE_KVS.number, row, &mut writer, grpc).await?;
+    }
+    writer.out.extend_from_slice(&end_fields.out);
+
+    // Free the rows before waiting for the client.
+    drop(rows);
+    Ok(grpc.send(writer.out).await?)
 }
 
 /// Reads one row, and sends it after the bytes that are already in `writer`.

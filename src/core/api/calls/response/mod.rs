@@ -19,6 +19,8 @@ use solder_client::rpc::{ResponseHeader, Value};
 use solder_event_loop::RangeReader;
 use solder_mvcc::store::{RangeSlice, RangeTotals, RecordBuffer};
 
+#[cfg(feature = "grpc")]
+pub(super) use self::grpc::send_range_chunk;
 use super::{Api, HandlerResult, Responder};
 
 /// The results of a transaction's remaining ranges, in order. Empty if they were not prefetched.

@@ -316,6 +316,13 @@ impl WatchSession {
         Ok(id)
     }
 
+    /// Returns whether the watch starts after `revision`, or for `NO_WATCH`, whether any does. As in
+    /// etcd, it gets no progress message then, because its client would resume before the start.
+    fn starts_after(&self, watch_id: i64, revision: Revision) -> bool {
+        let ids = if watch_id == NO_WATCH { i64::MIN..=i64::MAX } else { watch_id..=watch_id };
+        self.watches.range(ids).any(|(_, watch)| watch.request.start > revision)
+    }
+
     /// Sends an update from the store to the client. Drops the events of a canceled watch.
     async fn send_message(
         &mut self,
@@ -328,6 +335,7 @@ impl WatchSession {
         let header = api.header_at(revision);
 
         match payload {
+            WatchUpdate::Progress if self.starts_after(watch_id, revision) => Ok(()),
             WatchUpdate::Progress => {
                 let response =
                     WatchResponse { header: Some(header), watch_id, ..Default::default() };

@@ -156,10 +156,10 @@ fn key_value(kv: &KeyValue, style: &Style, out: &mut Vec<u8>) {
 fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {
     line!(out, "Role {name}");
 
-    // Exclude only the opposite type, so that a read-write permission appears in both lists.
-    for (title, other) in [("Read", PermissionType::Write), ("Write", PermissionType::Read)] {
+    for (title, kind) in [("Read", PermissionType::Read), ("Write", PermissionType::Write)] {
         line!(out, "KV {title}:");
-        for permission in permissions.iter().filter(|permission| permission.perm_type != other) {
+        let listed = [kind, PermissionType::ReadWrite];
+        for permission in permissions.iter().filter(|it| listed.contains(&it.perm_type)) {
             line!(out, "\t{}", range(permission));
         }
     }

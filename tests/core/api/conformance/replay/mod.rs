@@ -30,8 +30,7 @@ pub(crate) enum Role {
 pub(crate) const SINGLE_MEMBER_ONLY: [&str; 3] =
     ["cluster", "maintenance_corrupt", "maintenance_nospace"];
 
-/// The cases that get up to three attempts in a cluster. On a busy machine, short leases expire too
-/// early.
+/// The cases that get up to three attempts. On a busy machine, short leases expire too early.
 const TIMING_SENSITIVE: [&str; 4] =
     ["json_body", "lease_expiry", "maintenance_basic", "watch_lease_expiry"];
 
@@ -74,7 +73,7 @@ impl Case {
     }
 
     pub(crate) fn run(&self, address: SocketAddr) -> Vec<Failure> {
-        run_steps(address, &self.name, &self.steps)
+        self.run_in_cluster(|| (address, Role::Leader))
     }
 
     /// Runs the case at the member that `find_member` returns. Returns the failures of the last

@@ -41,11 +41,8 @@ pub(super) fn run_steps(address: SocketAddr, case_name: &str, steps: &[Step]) ->
         blocked_calls: BTreeMap::new(),
     };
 
-    let is_3_5 = is_etcd_3_5(address);
-
     let mut failures = Vec::new();
     for (index, step) in steps.iter().enumerate() {
-        let step = if is_3_5 { step } else { &step.for_etcd_3_6() };
         let differences = runner.run(step).unwrap_or_else(|error| vec![error.to_string()]);
         if !differences.is_empty() {
             let step = format!("{case_name} step {} {}", index + 1, step.label());
@@ -55,11 +52,6 @@ pub(super) fn run_steps(address: SocketAddr, case_name: &str, steps: &[Step]) ->
 
     runner.clean_up();
     failures
-}
-
-fn is_etcd_3_5(address: SocketAddr) -> bool {
-    let response = Connection::open(address).unwrap().call(&Request::get("/version")).unwrap();
-    response.json()["etcdserver"].as_str().unwrap().starts_with("3.5.")
 }
 
 /// Any read returns the store's revision in its header, so the key does not matter.

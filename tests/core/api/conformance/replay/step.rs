@@ -55,15 +55,6 @@ impl Step {
         Step { json }
     }
 
-    /// Returns the step with etcd 3.6's response in place of the recorded response, if they differ.
-    pub(super) fn for_etcd_3_6(&self) -> Step {
-        let mut json = self.json.clone();
-        if let Some(expected) = self.json.get("expect_3_6") {
-            json["expect"] = expected.clone();
-        }
-        Step { json }
-    }
-
     /// Identifies the step in a failure message.
     pub(super) fn label(&self) -> &str {
         ["note", "path", "do"]
@@ -154,6 +145,10 @@ impl Step {
 
     pub(super) fn leniency(&self) -> Leniency {
         let mut leniency = Leniency::default();
+        // etcd's default quota does not fit in the address space of a 32-bit board.
+        if cfg!(target_pointer_width = "32") {
+            leniency.ignore("dbSizeQuota");
+        }
         for path in self.json["ignore"].as_array().into_iter().flatten() {
             leniency.ignore(path.as_str().unwrap());
         }

@@ -138,16 +138,16 @@ fn denied_maintenance_calls_have_the_codes_of_other_calls() {
     });
 }
 
-/// Kubernetes falls back to `Range` only on this code.
+/// A client of a newer API falls back to an older method only on this code.
 #[test]
-fn range_stream_is_unimplemented_for_every_client() {
+fn an_unknown_method_is_unimplemented_for_every_client() {
     let (with_users, token) = server_with_user();
     for server in [ApiFixture::start(), with_users] {
         run(async {
             let mut client = GrpcClient::connect(&server).await;
 
             for headers in [&[][..], &[("token", "bad.1")], &[("token", token.as_str())]] {
-                let status = error_of(&mut client, "/etcdserverpb.KV/RangeStream", headers).await;
+                let status = error_of(&mut client, "/etcdserverpb.KV/Unknown", headers).await;
                 assert_eq!(status.code, code::UNIMPLEMENTED, "{headers:?}");
             }
         });

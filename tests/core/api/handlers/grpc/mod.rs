@@ -7,6 +7,7 @@ mod etcd_clients;
 mod limits;
 mod load;
 mod passwords;
+mod range_stream;
 mod requests;
 mod same_as_json;
 mod streams;

@@ -100,6 +100,7 @@ fn data_calls() -> Vec<Route> {
     vec![
         unary::<RangeRequest>(Permission, Current, r#"{"key":"<secret>"}"#),
         unary::<RangeRequest>(Permission, Local, r#"{"key":"<secret>","serializable":true}"#),
+        stream::<RangeRequest>(Permission, Current, r#"{"key":"<secret>"}"#),
         unary::<PutRequest>(Permission, Current, r#"{"key":"<intruder>"}"#),
         unary::<DeleteRangeRequest>(Permission, Current, r#"{"key":"<victim>"}"#),
         unary::<TxnRequest>(Permission, Current, r#"{"success":[{"request_range":{"key":"<secret>"}}]}"#),

@@ -47,6 +47,9 @@ impl Transport {
         [Transport::Http, Transport::WebSocket, Transport::Grpc, Transport::WebUi];
 
     pub(super) fn serves(self, route: &Route) -> bool {
+        if route.path.is_empty() {
+            return self == Transport::Grpc;
+        }
         self == Transport::Http || route.grpc.is_some()
     }
 }
