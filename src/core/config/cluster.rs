@@ -6,7 +6,7 @@ use solder_base::input;
 use solder_base::secret::SecretUrl;
 use solder_base::types::limits;
 use solder_datadir::board::AutopilotOptions;
-use solder_join::JoinUrl;
+use solder_join::{JoinUrl, V3Discovery};
 use solder_peer::token_label;
 
 use crate::error::{ConfigError, ValueError};
@@ -17,6 +17,7 @@ use crate::{ClusterSettings, HostInfo, Origin, variables};
 pub(crate) fn settings(
     reader: &mut SettingsReader<'_>,
     discovery: Option<JoinUrl>,
+    v3_discovery: Option<V3Discovery>,
 ) -> Result<ClusterSettings, ConfigError> {
     let joins_existing =
         reader.choice("initial-cluster-state", &[("new", false), ("existing", true)])?;
@@ -31,8 +32,15 @@ pub(crate) fn settings(
     let force_new_cluster_source =
         if force_new_cluster && !is_flag { Some(location) } else { None };
 
+    let mut cluster_token = reader.text("initial-cluster-token");
+    if let Some(V3Discovery { token, .. }) = &v3_discovery {
+        cluster_token.clone_from(token);
+        reader.record_derived("initial-cluster-token", token.as_str(), "discovery-token");
+    }
+
     Ok(ClusterSettings {
         discovery,
+        v3_discovery,
         joins_existing,
         replaces,
         autopilot,
@@ -40,7 +48,7 @@ pub(crate) fn settings(
         learners_max,
         force_new_cluster,
         force_new_cluster_source,
-        cluster_token: reader.text("initial-cluster-token"),
+        cluster_token,
         strict_reconfig_check: reader.parse_bool("strict-reconfig-check")?,
         mdns_enabled: !reader.parse_bool("no-mdns")?,
         dropped_variables: variables::dropped(reader.raw, reader.host),

@@ -20,9 +20,10 @@ const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "Solder has no v2 store";
 const NO_PROXY: &str = "Solder has no v2 proxy";
 const NO_LOG_FILES: &str = "Solder logs to standard error, one line per event";
-const NO_OTHER_DISCOVERY: &str = "Solder finds members with --discovery or --initial-cluster";
+const NO_OTHER_DISCOVERY: &str =
+    "Solder finds members with --discovery, --discovery-token or --initial-cluster";
 const NO_MLOCK: &str = "Solder lets the kernel manage the page cache";
-const NO_DISCOVERY_TUNING: &str = "--discovery needs no other settings";
+const NO_DISCOVERY_TUNING: &str = "Solder retries until the discovery service responds";
 const NO_TRACING: &str = "Solder does not support tracing";
 const ALWAYS_HASHED: &str = "Solder compares hashes automatically";
 
@@ -102,6 +103,28 @@ pub(crate) const KEYS: &[Key] = &[
          a cluster. A board with data uses it only to find the other members. To keep the secret \
          out of the process list, pass the name of a file that contains the URL",
     ),
+    Key::supported("Cluster", "discovery-token", "TOKEN").help(
+        "Token for etcd's v3 discovery, which finds the value of --initial-cluster. Ignored if this \
+         board has data",
+    ),
+    Key::supported("Cluster", "discovery-endpoints", "URLS")
+        .help("Client URLs of the Solder or etcd cluster that has the discovery token"),
+    Key::supported("Cluster", "discovery-cacert", "FILE")
+        .help("CA certificate for verifying the discovery endpoints, instead of the system's"),
+    Key::supported("Cluster", "discovery-cert", "FILE")
+        .help("Client certificate for the discovery endpoints"),
+    Key::supported("Cluster", "discovery-key", "FILE").help("Private key for --discovery-cert"),
+    Key::supported("Cluster", "discovery-user", "NAME[:PASSWORD]")
+        .help("User at the discovery endpoints"),
+    Key::supported("Cluster", "discovery-password", "PASSWORD").help("Password of --discovery-user"),
+    Key::supported("Cluster", "discovery-insecure-transport", "BOOL")
+        .default("true")
+        .switch()
+        .help("Use plain HTTP for a discovery endpoint without a scheme or TLS settings"),
+    Key::supported("Cluster", "discovery-insecure-skip-tls-verify", "BOOL")
+        .default("false")
+        .switch()
+        .help("Do not verify the discovery endpoints' certificates"),
     Key::supported("Cluster", "replace", "NAME").help(
         "Name of a lost member to replace when joining with --discovery. This board \
          inherits its name, and its devices' commands and wires. Ignored if this board has \
@@ -291,14 +314,6 @@ pub(crate) const KEYS: &[Key] = &[
     ),
     Key::rejected("discovery-srv", &[""], NO_OTHER_DISCOVERY),
     Key::rejected("discovery-srv-name", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-token", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-endpoints", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-cert", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-key", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-cacert", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-user", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-password", &[""], NO_OTHER_DISCOVERY),
-    Key::rejected("discovery-insecure-skip-tls-verify", &["false"], NO_OTHER_DISCOVERY).switch(),
     Key::rejected("discovery-proxy", &[""], NO_OTHER_DISCOVERY),
     Key::rejected("client-cert-file", &[""], NO_GATEWAY_CLIENT),
     Key::rejected("client-key-file", &[""], NO_GATEWAY_CLIENT),
@@ -347,7 +362,6 @@ pub(crate) const KEYS: &[Key] = &[
     Key::ignored("discovery-request-timeout", NO_DISCOVERY_TUNING),
     Key::ignored("discovery-keepalive-time", NO_DISCOVERY_TUNING),
     Key::ignored("discovery-keepalive-timeout", NO_DISCOVERY_TUNING),
-    Key::ignored("discovery-insecure-transport", NO_DISCOVERY_TUNING).switch(),
     Key::ignored_unless("enable-v2", &["false"], NO_V2).switch(),
     Key::ignored_unless("experimental-enable-v2v3", &[""], NO_V2),
     Key::ignored("v2-deprecation", NO_V2),

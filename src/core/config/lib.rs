@@ -62,6 +62,7 @@ mod sources;
 mod store;
 mod suggest;
 mod tls;
+mod v3_discovery;
 mod variables;
 mod writers;
 mod yaml;

@@ -37,10 +37,7 @@ pub fn member_options(settings: &Settings) -> board::Options {
         client_urls: settings.clients.advertise_client_urls.clone(),
         // How a board without data forms its first cluster. Joining an existing cluster overrides
         // this later.
-        start: match settings.peers.initial_cluster.len() {
-            0 | 1 => board::Bootstrap::Alone,
-            _ => board::Bootstrap::Static(settings.peers.initial_cluster.clone()),
-        },
+        start: board::Bootstrap::from_members(&settings.peers.initial_cluster),
         recovery: board::RecoveryOptions {
             force_new_cluster: settings.cluster.force_new_cluster,
             // Unlike a flag, a config file or an environment variable still sets force-new-cluster

@@ -43,7 +43,8 @@ pub(crate) fn settings(
         reject_https(&url_strings(&listen_peer))?;
 
         // A board that starts alone gets its keys with its first invitation.
-        let may_invite = reader.raw.dialect == Dialect::Solder && initial_cluster.len() == 1;
+        let may_invite = reader.raw.dialect == Dialect::Solder
+            && !has_other_members(reader, initial_cluster.len());
         if !may_invite {
             for urls in initial_cluster.values() {
                 reject_https(urls)?;
@@ -71,6 +72,11 @@ pub(crate) fn settings(
         election_timeout,
         has_explicit_timeouts,
     })
+}
+
+/// `listed` is the number of members in --initial-cluster.
+fn has_other_members(reader: &SettingsReader<'_>, listed: usize) -> bool {
+    listed > 1 || !reader.is_empty("discovery-token")
 }
 
 /// Checks the peer URLs of a member that has no certificate.
@@ -105,7 +111,7 @@ fn members(
 
     let cluster = initial_cluster(reader)?;
     // Containers of a single member often advertise 0.0.0.0, which nobody has to connect to.
-    if cluster.len() > 1
+    if has_other_members(reader, cluster.len())
         && let Some(url) = advertised.iter().find(|url| url.is_unspecified())
     {
         let error = ValueError::UnspecifiedPeerUrl { url: url.clone() };

@@ -20,7 +20,7 @@ use crate::reader::{SettingsReader, SettingsReport, parse_bool};
 use crate::{
     BoardFacts, BoardSettings, ExtensionSettings, Handling, HostInfo, IntegrationSettings,
     ProgramSettings, Settings, Stage, clients, cluster, core_only, endurance, member, peers, store,
-    tls, writers,
+    tls, v3_discovery, writers,
 };
 
 /// Returns the effective settings, and their sources for `solder check-config`. Stops at the first
@@ -44,6 +44,7 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     if discovery.is_some() && reader.is_explicit("initial-cluster") {
         return Err(ConflictError::DiscoveryWithInitialCluster.into());
     }
+    let v3_discovery = v3_discovery::settings(reader)?;
     let data_dir = member::data_dir(reader, &name)?;
 
     let clients = clients::settings(reader, &data_dir)?;
@@ -58,7 +59,7 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
         BoardFacts { name: &name, uses_board_keys, has_profile: reader.raw.profile.is_some() };
     read_sections(reader, Stage::AfterLimits, &facts, &mut extensions)?;
 
-    let cluster = cluster::settings(reader, discovery)?;
+    let cluster = cluster::settings(reader, discovery, v3_discovery)?;
     let store = store::settings(reader, &resources, &data_dir)?;
     let api = clients::api_settings(reader)?;
     let log = log_options(reader)?;

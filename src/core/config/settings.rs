@@ -12,7 +12,7 @@ use solder_base::system::ListenAddress;
 use solder_base::tls::{CertificateRules, ClientPolicy};
 use solder_datadir::board::{AutopilotOptions, PeerNetwork};
 use solder_engine::options::AutoCompaction;
-use solder_join::JoinUrl;
+use solder_join::{JoinUrl, V3Discovery};
 use solder_peer::{PeerUrl, Tls};
 use solder_program_runner::Program;
 
@@ -138,6 +138,8 @@ pub struct PeerSettings {
 pub struct ClusterSettings {
     /// The URL by which a board without data joins.
     pub discovery: Option<JoinUrl>,
+    /// Where a board without data finds the members of its static cluster.
+    pub v3_discovery: Option<V3Discovery>,
     /// A board without data joins an existing cluster, rather than found a new one.
     pub joins_existing: bool,
     /// The name of the member that this board replaces when it joins.

@@ -10,8 +10,8 @@
 //!   - stdout
 //! ```
 //!
-//! Scalars keep their text, because each setting has its own parser. Sections and lists cannot
-//! nest, which bounds both the recursion and the expansion of aliases.
+//! Scalars keep their text, because each setting has its own parser. Lists cannot nest, and
+//! sections only a few levels deep, which bounds both the recursion and the expansion of aliases.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,21 @@ use crate::{Key, Sections};
 
 const CLIENT_SECTION: &str = "client-transport-security";
 const PEER_SECTION: &str = "peer-transport-security";
+const DISCOVERY_SECTION: &str = "discovery-config";
+
+/// The only sections within a section. Their keys count as those of `discovery-config`.
+const DISCOVERY_SUBSECTIONS: [&str; 3] = ["client", "secure", "auth"];
 
 /// Each section, with the prefix that turns its keys into flag names.
-const SECTIONS: [(&str, &str); 3] =
-    [(CLIENT_SECTION, ""), (PEER_SECTION, "peer-"), ("socket-options", "socket-")];
+const SECTIONS: [(&str, &str); 4] = [
+    (CLIENT_SECTION, ""),
+    (PEER_SECTION, "peer-"),
+    ("socket-options", "socket-"),
+    (DISCOVERY_SECTION, "discovery-"),
+];
+
+/// The depth of `discovery-config.client.secure`.
+const DEPTH_MAX: usize = 3;
 
 /// `<<: *other` copies the keys of another section.
 const MERGE_KEY: &str = "<<";
@@ -85,6 +96,7 @@ fn section_entries(name: &str, pairs: Vec<Pair>, line: usize) -> Result<Vec<File
             (CLIENT_SECTION, "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
             (PEER_SECTION, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
             (CLIENT_SECTION, "crl-file") => format!("client-{key}"),
+            (DISCOVERY_SECTION, "username") => "discovery-user".to_owned(),
             _ => format!("{prefix}{key}"),
         };
 
@@ -137,7 +149,10 @@ enum Value {
 #[derive(Clone, Copy, PartialEq)]
 enum Parent {
     Document,
-    Section,
+    /// `depth` is 1 for a section of the document.
+    Section {
+        depth: usize,
+    },
     List,
 }
 
@@ -182,8 +197,11 @@ impl<'a> YamlReader<'a> {
             match self.value(event, parent)? {
                 Value::Section(other) if key == MERGE_KEY => merged.extend(other),
                 _ if key == MERGE_KEY => return Err(self.error(YamlError::InvalidMerge)),
-                Value::Section(_) if parent == Parent::Section => {
-                    return Err(self.error(YamlError::ExpectedValue));
+                Value::Section(nested) if parent != Parent::Document => {
+                    if !DISCOVERY_SUBSECTIONS.contains(&key.as_str()) {
+                        return Err(self.error(YamlError::ExpectedValue));
+                    }
+                    merged.extend(nested);
                 }
                 value => pairs.push(Pair { key, value, line }),
             }
@@ -208,8 +226,13 @@ impl<'a> YamlReader<'a> {
             Event::Scalar(text, style, anchor, _) if is_null(&text, style) => (anchor, Value::Null),
             Event::Scalar(text, _, anchor, _) => (anchor, Value::Text(text.into_owned())),
             Event::SequenceStart(anchor, _) if parent != Parent::List => (anchor, self.list()?),
-            Event::MappingStart(anchor, _) if parent == Parent::Document => {
-                (anchor, Value::Section(self.mapping(Parent::Section)?))
+            Event::MappingStart(anchor, _) => {
+                let depth = match parent {
+                    Parent::Document => 1,
+                    Parent::Section { depth } if depth < DEPTH_MAX => depth + 1,
+                    _ => return Err(self.error(YamlError::ExpectedValue)),
+                };
+                (anchor, Value::Section(self.mapping(Parent::Section { depth })?))
             }
             _ => return Err(self.error(YamlError::ExpectedValue)),
         };

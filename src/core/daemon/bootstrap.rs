@@ -6,6 +6,8 @@
 //!   first start. If the boards still run a cluster with another token, wait for them to stop.
 //! - `existing`: retry until a response identifies this board's member, the members reject this
 //!   board, or time runs out.
+//!
+//! With --discovery-token, the list of a new cluster comes from etcd's v3 discovery.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,8 +16,11 @@ use solder_base::input::UrlError;
 use solder_base::logging::RateLimit;
 use solder_base::signal::join_all;
 use solder_config::Settings;
-use solder_datadir::board::{self, Bootstrap, Options};
-use solder_datadir::offline::{check_founding, differs_only_in_token, find_own_member};
+use solder_datadir::board::{self, Bootstrap, InitialCluster, Options};
+use solder_datadir::offline::{
+    check_founding, differs_only_in_token, find_own_member, initial_identity,
+};
+use solder_join::V3Discovery;
 use solder_peer::{ExchangeError, MemberList, MemberListClient, PeerUrl};
 
 use super::error::{MemberListError, ServeError};
@@ -50,7 +55,38 @@ pub(super) fn start_mode(
         return Ok(options.start.clone());
     }
 
-    let urls = other_board_urls(settings)?;
+    match &settings.cluster.v3_discovery {
+        Some(discovery) if !settings.cluster.joins_existing => {
+            let members = discover(discovery, options, waiting)?;
+            let options = Options { start: Bootstrap::from_members(&members), ..options.clone() };
+            consult(&members, settings, &options, waiting)
+        }
+        _ => consult(&settings.peers.initial_cluster, settings, options, waiting),
+    }
+}
+
+fn discover(
+    discovery: &V3Discovery,
+    options: &Options,
+    waiting: &WaitingServer<'_>,
+) -> Result<InitialCluster, ServeError> {
+    let id = initial_identity(options).member;
+    let on_wait = |reason: &str| waiting.set_reason(reason);
+    let finding = discovery.find_members(id, &options.name, &options.peer_urls, &on_wait);
+    let members = waiting.serve_during(Box::pin(finding))?;
+
+    log::info!("discovered the members {members:?}");
+    Ok(members)
+}
+
+/// Asks the other boards in `members`.
+fn consult(
+    members: &InitialCluster,
+    settings: &Settings,
+    options: &Options,
+    waiting: &WaitingServer<'_>,
+) -> Result<Bootstrap, ServeError> {
+    let urls = other_board_urls(members, &settings.name)?;
     if urls.is_empty() {
         if settings.cluster.joins_existing {
             return Err(ServeError::NoOtherMember);
@@ -89,10 +125,13 @@ impl OtherBoards {
     }
 }
 
-fn other_board_urls(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, UrlError> {
+fn other_board_urls(
+    members: &InitialCluster,
+    own_name: &str,
+) -> Result<Vec<Vec<PeerUrl>>, UrlError> {
     let mut boards = Vec::new();
-    for (name, urls) in &settings.peers.initial_cluster {
-        if *name != settings.name {
+    for (name, urls) in members {
+        if name != own_name {
             let parsed = urls.iter().map(|url| PeerUrl::parse(url)).collect::<Result<_, _>>()?;
             boards.push(parsed);
         }

@@ -11,7 +11,7 @@ use solder_datadir::offline::BootstrapError;
 use solder_engine::FatalError;
 use solder_engine::remedy::{self, Card, Responders};
 use solder_http::BindError;
-use solder_join::{JoinFailure, JoinFileError};
+use solder_join::{JoinFailure, JoinFileError, V3DiscoveryError};
 use solder_peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
 
 use super::etcd_guard::EtcdGuardError;
@@ -68,6 +68,8 @@ pub enum ServeError {
     JoinFile(#[from] JoinFileError),
     #[error(transparent)]
     Join(#[from] JoinFailure),
+    #[error(transparent)]
+    V3Discovery(#[from] V3DiscoveryError),
     #[error("cannot join, because {} has less than {needed_bytes} bytes free. Free some space", dir.display())]
     NoSpaceToJoin { dir: PathBuf, needed_bytes: u64 },
     #[error(
@@ -103,7 +105,9 @@ impl ServeError {
     /// immediately.
     pub(super) fn retry_delay(&self) -> Option<Duration> {
         match self {
-            Self::Bootstrap(_) | Self::Rejected => Some(UNKNOWN_MEMBER_RETRY_DELAY),
+            Self::Bootstrap(_) | Self::V3Discovery(_) | Self::Rejected => {
+                Some(UNKNOWN_MEMBER_RETRY_DELAY)
+            }
             Self::Join(_) | Self::ReplacementHasName { .. } => Some(OPERATOR_RETRY_DELAY),
             Self::Identity(IdentityError::LostKey { .. })
             | Self::Open(OpenError::DamagedIdentity { .. })

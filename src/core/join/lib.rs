@@ -28,3 +28,4 @@ pub use self::new_board::origin::KeyOrigin;
 pub use self::new_board::registration_id::registration_id;
 pub use self::new_board::retry::{JoinOptions, JoinOutcome, join_cluster};
 pub use self::new_board::url::{Discovery, JoinUrl, JoinUrlError};
+pub use self::new_board::v3_discovery::{V3Discovery, V3DiscoveryError};

@@ -55,6 +55,16 @@ fn reads_sections_and_aliases() {
     );
 }
 
+#[test]
+fn reads_the_nested_sections_of_discovery_config() {
+    assert_same_as_flags(
+        "discovery-config:\n  token: t\n  client:\n    endpoints: [https://a:1, https://b:1]\n    \
+         secure: {cacert: /ca}\n    auth: {username: u, password: p, token: ''}\n",
+        "--discovery-token t --discovery-endpoints https://a:1,https://b:1 --discovery-cacert /ca \
+         --discovery-user u:p",
+    );
+}
+
 /// etcd reads a plain number in YAML as nanoseconds, and Solder otherwise reads it as seconds.
 /// So a number counts as nanoseconds only from 1,000,000, which is 1 ms or more than 11 days.
 #[test]

@@ -119,13 +119,16 @@ fn discovery_token_expires_only_after_all_boards_have_joined() {
     let token = "ab".repeat(16);
     // `key` and `hardware_id` stand for hashes of the founder's public key and hardware ID. Their
     // values do not matter here.
-    let formation =
-        Formation { token: token.clone(), size: 3, key: "key".into(), hardware_id: "board".into() };
+    let formation = Formation {
+        token: token.clone(),
+        size: 3,
+        ttl_s: TTL.as_secs() as i64,
+        key: "key".into(),
+        hardware_id: "board".into(),
+    };
     let dir = tempdir().unwrap();
     let mut options = founder_options(&dir);
     options.start = Bootstrap::Discovery(formation.clone());
-    // This is how long the token stays valid after the cluster has formed.
-    options.membership.founding_ttl_s = TTL.as_secs() as i64;
     // This removes the size of 2, which is for a board that founds a cluster alone. With a
     // discovery token, the size comes from `formation`.
     options.membership.autopilot = None;

@@ -206,7 +206,7 @@ impl ApiError {
     pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
         let days = limits::DISCOVERY_TTL_S / SECONDS_PER_DAY;
         let message = format!(
-            "the limit of {limit} discovery tokens is reached. Each token expires after {days} days"
+            "the limit of {limit} discovery tokens is reached. Tokens normally expire after {days} days"
         );
         ApiError::new(Code::Unavailable, message)
     }

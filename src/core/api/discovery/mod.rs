@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   request                            module     result
-//!   POST /new?size=3                   tokens     a URL, http://HOST/<token>
+//!   POST /new?size=3&ttl=30d           tokens     a URL, http://HOST/<token>
 //!   GET  /<token>/_config/size         document   3
 //!   GET  /<token>                      document   the registered boards, in order
 //!   PUT  /<token>/<id>                 register   registers a board

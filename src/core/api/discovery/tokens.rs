@@ -3,7 +3,8 @@
 
 use std::time::Instant;
 
-use solder_base::input::Url;
+use solder_base::input::{self, Rounding, Url};
+use solder_base::system::is_own_address;
 use solder_base::types::txn::put;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits,
@@ -12,7 +13,7 @@ use solder_base::types::{
 use super::{
     Api, ApiError, ApiResult, Caller, Closed, Exchange, FORM_BYTES_MAX, Token, query, status,
 };
-use crate::codec::text::{self, text_head};
+use crate::codec::text::{self, bad_request, text_head};
 use crate::codec::{HandlerError, HandlerResult, send_error_with};
 
 /// The default cluster size, as in etcd's public discovery service.
@@ -39,7 +40,8 @@ pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(),
 /// Creates a token, and returns its URL.
 async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     check_allowed(api, exchange)?;
-    let size = requested_size(exchange).await?;
+    let request = TokenRequest::read(exchange).await?;
+    check_lifetime(request.ttl_s, exchange)?;
 
     let _permit = api.token_limiter.try_permit().ok_or_else(ApiError::tokens_busy)?;
     let options = &api.options.discovery;
@@ -55,8 +57,11 @@ async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<S
     }
 
     let token = Token::new(solder_base::secret::random_secret());
-    let lease = api.grant_lease(limits::DISCOVERY_TTL_S).await?;
-    if let Err(error) = store_token(api, &token, size, lease).await {
+    let lease = match request.ttl_s {
+        0 => LeaseId::NONE,
+        ttl_s => api.grant_lease(ttl_s).await?,
+    };
+    if let Err(error) = store_token(api, &token, &request, lease).await {
         // If the lease cannot be revoked now, it expires.
         let _ = api.member.leases().revoke(lease).await;
         return Err(error.into());
@@ -86,16 +91,46 @@ fn check_allowed(api: &Api, exchange: &Exchange<'_>) -> ApiResult {
     Ok(())
 }
 
-/// The size from the query, or from the form in the body.
-async fn requested_size(exchange: &mut Exchange<'_>) -> HandlerResult<u8> {
-    let body = exchange.body(FORM_BYTES_MAX).await?;
-    let form = str::from_utf8(&body).map_err(|_| ApiError::bad_escape())?;
+/// Only this machine may exceed the default lifetime, on which the rate limit relies.
+fn check_lifetime(ttl_s: i64, exchange: &Exchange<'_>) -> ApiResult {
+    let peer = exchange.peer().to_canonical();
+    let is_this_machine = exchange.is_local() || (!peer.is_loopback() && is_own_address(peer));
+    if is_this_machine || (1..=limits::DISCOVERY_TTL_S).contains(&ttl_s) {
+        return Ok(());
+    }
 
-    let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());
-    let query = query::parse_strict(Some(&pairs), &["size"])?;
-    match query.first("size") {
-        None | Some("") => Ok(SIZE_DEFAULT),
-        Some(text) => parse_size(text).ok_or(ApiError::bad_cluster_size().into()),
+    let limit = input::format_duration(limits::DISCOVERY_TTL_S.unsigned_abs(), Rounding::Down);
+    Err(bad_request(format!(
+        "a URL for another machine lasts at most {limit}. Run the command on the machine of the \
+         discovery service"
+    )))
+}
+
+struct TokenRequest {
+    size: u8,
+    /// 0: the token does not expire.
+    ttl_s: i64,
+}
+
+impl TokenRequest {
+    /// Reads the query, and the form in the body.
+    async fn read(exchange: &mut Exchange<'_>) -> HandlerResult<TokenRequest> {
+        let body = exchange.body(FORM_BYTES_MAX).await?;
+        let form = str::from_utf8(&body).map_err(|_| ApiError::bad_escape())?;
+        let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());
+        let query = query::parse_strict(Some(&pairs), &["size", "ttl"])?;
+
+        let size = match query.first("size") {
+            None | Some("") => SIZE_DEFAULT,
+            Some(text) => parse_size(text).ok_or_else(ApiError::bad_cluster_size)?,
+        };
+        let ttl_s = match query.first("ttl") {
+            None => limits::DISCOVERY_TTL_S,
+            Some(text) => input::parse_duration(text, input::SECOND)
+                .map(input::ceil_seconds)
+                .map_err(|error| bad_request(format!("ttl: {error}")))?,
+        };
+        Ok(TokenRequest { size, ttl_s })
     }
 }
 
@@ -107,20 +142,25 @@ fn parse_size(text: &str) -> Option<u8> {
     text.parse().ok().filter(|size| (1..=limits::DISCOVERY_SIZE_MAX).contains(size))
 }
 
-async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiResult {
+async fn store_token(
+    api: &Api,
+    token: &Token,
+    request: &TokenRequest,
+    lease: LeaseId,
+) -> ApiResult {
     let is_new = Compare {
         range: KeyRange::single(token.size_key()),
         result: CompareResult::Equal,
         value: CompareValue::Create(Revision(0)),
     };
-    let txn = TxnRequest {
-        compare: vec![is_new],
-        success: vec![
-            put(token.size_key(), &*size.to_string(), lease),
-            put(token.marker_key(), "", lease),
-        ],
-        failure: Vec::new(),
-    };
+    let mut success = vec![
+        put(token.size_key(), &*request.size.to_string(), lease),
+        put(token.marker_key(), "", lease),
+    ];
+    if request.ttl_s != limits::DISCOVERY_TTL_S {
+        success.push(put(token.ttl_key(), &*request.ttl_s.to_string(), lease));
+    }
+    let txn = TxnRequest { compare: vec![is_new], success, failure: Vec::new() };
 
     let outcome = api.write_txn(&Caller::board(), txn).await?;
     assert!(outcome.succeeded, "two random 128-bit tokens collided");

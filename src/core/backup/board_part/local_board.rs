@@ -102,11 +102,12 @@ impl LocalBoard {
         self.is_service() && self.config_dir.starts_with("/etc")
     }
 
-    /// Whether the board uses `initial-cluster` or etcd's settings for peer TLS.
+    /// Whether the board uses `initial-cluster`, v3 discovery or etcd's settings for peer TLS.
     pub(super) fn has_static_members(&self) -> bool {
         let peers = &self.settings.peers;
         let definitions = self.sources.definitions(self.settings.sections).unwrap_or_default();
         peers.initial_cluster.len() > 1
+            || self.settings.cluster.v3_discovery.is_some()
             || peers.peer_tls.is_some()
             || definitions.iter().any(|found| found.item == Item::Setting("initial-cluster"))
     }

@@ -93,7 +93,7 @@ pub const LEARNERS_WITH_AUTOPILOT: u32 = 100;
 /// public service store 25 MB. Further tokens are rejected until one expires.
 pub const DISCOVERY_TOKENS_MAX: u64 = 1000;
 
-/// The lifetime of a discovery token, as with etcd's public service: boards that have not found
+/// The default lifetime of a discovery token, as with etcd's public service: boards that have not found
 /// each other in a week never will.
 pub const DISCOVERY_TTL_S: i64 = 7 * 24 * 3600;
 

@@ -111,8 +111,6 @@ pub struct MembershipOptions {
     pub uses_board_keys: bool,
     /// The initial autopilot settings for a cluster that boards join by URL.
     pub join_autopilot: AutopilotOptions,
-    /// How long boards can still join with a discovery URL's token after the cluster has formed.
-    pub founding_ttl_s: i64,
     /// Called after this board has created keys in the given directory, so that other code can add
     /// its files.
     pub on_keys_created: Option<fn(&Path, &Hardware)>,
@@ -128,7 +126,6 @@ impl Default for MembershipOptions {
             peer_network: None,
             uses_board_keys: false,
             join_autopilot: AutopilotOptions::default(),
-            founding_ttl_s: limits::DISCOVERY_TTL_S,
             on_keys_created: None,
         }
     }
@@ -174,6 +171,13 @@ pub enum Bootstrap {
     Discovery(Formation),
 }
 
+impl Bootstrap {
+    /// Founds a cluster of these members, which include this board.
+    pub fn from_members(members: &InitialCluster) -> Bootstrap {
+        if members.len() > 1 { Bootstrap::Static(members.clone()) } else { Bootstrap::Alone }
+    }
+}
+
 /// How boards found a cluster together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formation {
@@ -181,6 +185,8 @@ pub struct Formation {
     pub token: String,
     /// The number of boards.
     pub size: u32,
+    /// How long boards can still join with the token after the cluster has formed. 0 means forever.
+    pub ttl_s: i64,
     /// The hash of the founder's public key.
     pub key: Bytes,
     /// The founder's hashed hardware id (`Hardware::fingerprint`).

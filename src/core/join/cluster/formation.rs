@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future;
 use solder_base::logging::RateLimit;
-use solder_base::types::{AutopilotChange, Command, Error, Forming, LeaseId};
+use solder_base::types::{AutopilotChange, Command, Error, Forming};
 use solder_datadir::board::Formation;
 use solder_engine::Engine;
 
@@ -26,11 +26,9 @@ use super::tokens::JoinToken;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How often to check whether all boards have joined.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often the token's lease is renewed while the cluster waits.
-const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// How often to check whether all boards have joined, and to renew the token's lease. Even the
+/// shortest lease is renewed twice before it would expire.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before the first warning. Boards that are powered on together have joined by then.
 const WARN_AFTER: Duration = Duration::from_secs(1);
@@ -67,11 +65,7 @@ impl Joining {
         }
 
         if self.token(&formation.token).await?.is_none() {
-            let ttl_s = self.engine.options().membership.founding_ttl_s;
-            // Propose this internally. Client commands wait for the other boards, which need this
-            // token to join.
-            let lease = LeaseId(fastrand::i64(1..));
-            self.engine.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
+            let (lease, _) = self.engine.leases().grant_internal(formation.ttl_s).await?;
             self.store_token(&formation.token, &JoinToken::from_secret(secret), lease).await?;
         }
 
@@ -105,19 +99,12 @@ impl Joining {
     /// While boards are missing, the leader renews the token and logs a warning now and then. Does
     /// nothing once the cluster is founded, and never returns.
     pub(super) async fn wait_for_boards(&self) {
-        // Even a short-lived token is renewed several times before it would expire.
-        let ttl_s = self.engine.options().membership.founding_ttl_s.unsigned_abs();
-        let quarter_ttl = Duration::from_secs(ttl_s) / 4;
-        let check_interval = CHECK_INTERVAL.min(quarter_ttl);
-        let renew_interval = RENEW_INTERVAL.min(quarter_ttl);
-
         let mut warnings = RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER);
-        let mut renewed_at: Option<Instant> = None;
 
         while !self.engine.status().knows_formation
             || self.engine.read(Engine::missing_boards).is_some()
         {
-            Timer::after(check_interval).await;
+            Timer::after(CHECK_INTERVAL).await;
             let Some((missing, size)) = self.missing_boards() else { continue };
 
             if warnings.try_acquire_for(missing, Instant::now()).is_some() {
@@ -130,11 +117,8 @@ impl Joining {
                 );
             }
 
-            if renewed_at.is_none_or(|at| at.elapsed() >= renew_interval) {
-                renewed_at = Some(Instant::now());
-                if let Err(error) = self.renew_discovery_tokens().await {
-                    log::debug!("cannot renew the cluster's discovery token: {error}");
-                }
+            if let Err(error) = self.renew_discovery_tokens().await {
+                log::debug!("cannot renew the cluster's discovery token: {error}");
             }
         }
 

@@ -7,9 +7,14 @@
 //! token but without the secret. `self.origin` is this board's record on disk of its registration
 //! and of the other boards. Throughout this file, a `JoinFailure` ends the join for good, and
 //! `AttemptResult::Retry` leads to another attempt.
+//!
+//! A running cluster outlives the service and the registered addresses, so a board that finds no
+//! member through the service also searches its own network by mDNS.
+
+use std::time::Duration;
 
 use solder_datadir::board::{Bootstrap, Formation, urls_for_name};
-use solder_peer::TlsIdentity;
+use solder_peer::{PeerUrl, TlsIdentity};
 
 use super::decision::{JoinStep, RegisteredBoard, Registrations, next_step};
 use super::discovery_client::DiscoveryError;
@@ -17,8 +22,12 @@ use super::error::JoinFailure;
 use super::founder::FounderState;
 use super::registration::RegistrationError;
 use super::registration_id::registration_id;
-use super::retry::{AttemptResult, JoinOutcome, JoinState, NO_ADDRESS, WaitReason};
+use super::retry::{AttemptResult, JoinOutcome, JoinState, NO_ADDRESS, WaitReason, nearby};
 use super::search::{Candidate, SearchResult};
+
+/// How long a board asks only the registered boards. The founder is usually ready by then, and each
+/// search by mDNS delays the next attempt.
+const REGISTERED_ONLY_TIME: Duration = Duration::from_secs(5);
 
 impl JoinState<'_> {
     /// Makes one attempt: registers this board, and then does what `next_step` decides.
@@ -42,9 +51,12 @@ impl JoinState<'_> {
         };
 
         match next_step(&registrations, &id, has_certificate) {
-            JoinStep::FoundCluster(me) => {
-                self.found_cluster(me, registrations.size, identity).map(AttemptResult::Done)
-            }
+            JoinStep::FoundCluster(me) => match self.service().ttl_s().await {
+                Ok(ttl_s) => self
+                    .found_cluster(me, registrations.size, ttl_s, identity)
+                    .map(AttemptResult::Done),
+                Err(error) => self.join_without_service(error, 0, identity).await,
+            },
             JoinStep::AlreadyFounded => Err(JoinFailure::AlreadyFounded),
             JoinStep::WaitForMore => {
                 let message = explain_foreign(&registrations);
@@ -66,7 +78,15 @@ impl JoinState<'_> {
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, JoinFailure> {
         let others: Vec<RegisteredBoard> = others.into_iter().cloned().collect();
-        let result = self.join_candidates(self.candidates(&others), identity).await?;
+        let mut result = self.search(self.candidates(&others), identity).await?;
+        if self.started_at.elapsed() >= REGISTERED_ONLY_TIME {
+            result = self.or_search_nearby(result, identity).await?;
+        }
+
+        let result = match result {
+            SearchResult::Admitted(outcome) => AttemptResult::Done(outcome),
+            SearchResult::NotAdmitted(errors) => errors.into_attempt()?,
+        };
         let AttemptResult::Retry(_, message) = result else { return Ok(result) };
 
         let message = format!("{message}{}", foreign_note(registrations.foreign.len()));
@@ -91,8 +111,32 @@ impl JoinState<'_> {
         candidates
     }
 
-    /// Tries to join after the service failed, using the boards that it listed earlier and the
-    /// hosts of the discovery URL. The service's error is not fatal while any of them may still
+    /// Continues an unsuccessful search with the hosts that respond to mDNS.
+    async fn or_search_nearby(
+        &self,
+        result: SearchResult,
+        identity: &mut TlsIdentity,
+    ) -> Result<SearchResult, JoinFailure> {
+        let SearchResult::NotAdmitted(mut errors) = result else { return Ok(result) };
+
+        // Every candidate gets the token, so the token must not be the secret. A loopback URL is
+        // not meant for a network.
+        let url = self.options.url;
+        if url.token_is_secret || url.member_hosts().iter().all(PeerUrl::is_loopback) {
+            return Ok(SearchResult::NotAdmitted(errors));
+        }
+
+        match self.search(nearby().await, identity).await? {
+            // Only a member that knows the secret can cause a transient error. The other errors
+            // may come from unrelated clusters.
+            SearchResult::NotAdmitted(nearby) => errors.transient.extend(nearby.transient),
+            admitted => return Ok(admitted),
+        }
+        Ok(SearchResult::NotAdmitted(errors))
+    }
+
+    /// Tries to join after the service failed, using the boards that it listed earlier, the hosts of
+    /// the discovery URL, and mDNS. The service's error is not fatal while any of them may still
     /// admit this board.
     async fn join_without_service(
         &mut self,
@@ -107,7 +151,7 @@ impl JoinState<'_> {
         } else {
             self.search_between_retries(candidates, identity).await?
         };
-        let errors = match result {
+        let errors = match self.or_search_nearby(result, identity).await? {
             SearchResult::Admitted(outcome) => return Ok(AttemptResult::Done(outcome)),
             SearchResult::NotAdmitted(errors) => errors,
         };
@@ -166,12 +210,14 @@ impl JoinState<'_> {
         &self,
         me: &RegisteredBoard,
         size: u32,
+        ttl_s: i64,
         identity: &mut TlsIdentity,
     ) -> Result<JoinOutcome, JoinFailure> {
         let options = self.options;
         let formation = Formation {
             token: options.url.token.clone(),
             size,
+            ttl_s,
             key: identity.key_hash(),
             hardware_id: options.hardware.fingerprint(options.network.port()),
         };

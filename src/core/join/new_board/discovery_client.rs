@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   GET /TOKEN/_config/size   how many boards form the cluster
+//!   GET /TOKEN/_config/ttl    the URL's lifetime in seconds, if it is not the default
 //!   GET /TOKEN                the registered boards, with their registration order
 //!   PUT /TOKEN/ID             registers this board, once, as name=https://10.0.0.1:2380
 //! ```
@@ -12,10 +13,12 @@
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
+use std::slice;
 use std::time::Duration;
 
 use serde::Deserialize;
 use solder_base::input::percent_encode;
+use solder_base::types::limits;
 use solder_client::client::Endpoint;
 use solder_client::internal::{PlainAnswer, PlainRequest, send_plain};
 use solder_peer::token_label;
@@ -133,6 +136,19 @@ impl<'a> DiscoveryClient<'a> {
                 Err(DiscoveryError::InvalidSize { token: token_label(&self.url.token), size: text })
             }
         }
+    }
+
+    /// Returns how long the cluster is to accept the URL. 0 means forever.
+    pub(super) async fn ttl_s(&self) -> Result<i64, DiscoveryError> {
+        // The request goes to the host that has just listed the registrations, because another
+        // host's "not found" would say nothing about this token.
+        let host = slice::from_ref(&self.hosts[self.last_host.get()]);
+        let response =
+            DiscoveryClient::new(host, self.url).request("GET", "/_config/ttl", "").await?;
+
+        let stored = self.parse_node(&response).ok().and_then(|node| node.value.parse().ok());
+        let valid = stored.filter(|ttl_s| (0..=limits::LEASE_TTL_MAX_S).contains(ttl_s));
+        Ok(valid.unwrap_or(limits::DISCOVERY_TTL_S))
     }
 
     /// Registers this board. Returns false if the id is registered already.

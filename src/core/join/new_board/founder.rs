@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::secret::Secret;
-use solder_base::types::from_hex;
+use solder_base::types::{from_hex, limits};
 use solder_datadir::board::record::{CheckedFile, FileError};
 use solder_datadir::board::{Formation, Hardware};
 use solder_peer::TlsIdentity;
@@ -28,6 +28,12 @@ struct FormationFile {
     token: String,
     secret: String,
     size: u32,
+    #[serde(default = "default_ttl_s")]
+    ttl_s: i64,
+}
+
+fn default_ttl_s() -> i64 {
+    limits::DISCOVERY_TTL_S
 }
 
 impl FounderState {
@@ -43,12 +49,13 @@ impl FounderState {
             FileError::Damaged { .. } => damaged(),
             error => error.into(),
         })?;
-        let Some(FormationFile { token, secret, size }) = saved else { return Ok(None) };
+        let Some(FormationFile { token, secret, size, ttl_s }) = saved else { return Ok(None) };
         let secret = from_hex(&secret).map(Secret::new).ok_or_else(damaged)?;
 
         let formation = Formation {
             token,
             size,
+            ttl_s,
             key: identity.key_hash(),
             hardware_id: hardware.fingerprint(port),
         };
@@ -56,9 +63,13 @@ impl FounderState {
     }
 
     pub(super) fn save(&self, dir: &Path) -> Result<(), JoinFileError> {
-        let Formation { token, size, .. } = &self.formation;
-        let content =
-            FormationFile { token: token.clone(), secret: self.secret.expose_hex(), size: *size };
+        let Formation { token, size, ttl_s, .. } = &self.formation;
+        let content = FormationFile {
+            token: token.clone(),
+            secret: self.secret.expose_hex(),
+            size: *size,
+            ttl_s: *ttl_s,
+        };
         Ok(CheckedFile::at(dir.join(FILE)).store_toml(&content)?)
     }
 
@@ -86,6 +97,7 @@ mod tests {
         let formation = Formation {
             token: "t".into(),
             size: 3,
+            ttl_s: 60,
             key: identity.key_hash(),
             hardware_id: hardware.fingerprint(2380),
         };

@@ -26,6 +26,7 @@
 //! - `callers`: the addresses of members that try to reach a board that has lost its data
 //! - `origin`: the state that a board persists before it is a member
 //! - `founder`: the state that the founder persists until it is in the store
+//! - `v3_discovery`: etcd's v3 discovery, which instead finds the members of a static cluster
 //! - `error`: the errors that end a join
 
 pub(super) mod callers;
@@ -41,3 +42,4 @@ pub(super) mod registration_id;
 pub(super) mod retry;
 pub(super) mod search;
 pub(super) mod url;
+pub(super) mod v3_discovery;

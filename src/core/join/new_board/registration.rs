@@ -153,7 +153,7 @@ impl JoinState<'_> {
         None
     }
 
-    fn service(&self) -> &DiscoveryClient<'_> {
+    pub(super) fn service(&self) -> &DiscoveryClient<'_> {
         self.service.as_ref().expect("the URL names a service")
     }
 }

@@ -106,7 +106,7 @@ pub(super) struct JoinState<'a> {
     /// This board's record on disk of its registration with the discovery service.
     pub(super) origin: KeyOrigin,
     callers: CallerListener,
-    started_at: Instant,
+    pub(super) started_at: Instant,
 }
 
 /// The result of one attempt.
@@ -203,12 +203,7 @@ impl<'a> JoinState<'a> {
             SearchResult::NotAdmitted(errors) => errors,
         };
 
-        let found = solder_mdns::browse(&mdns_source_addresses()).await.unwrap_or_else(|error| {
-            log::debug!("cannot search the local network by mDNS: {error}");
-            Vec::new()
-        });
-        let nearby = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect();
-        let nearby_errors = match self.search(nearby, identity).await? {
+        let nearby_errors = match self.search(nearby().await, identity).await? {
             SearchResult::Admitted(outcome) => return Ok(AttemptResult::Done(outcome)),
             SearchResult::NotAdmitted(errors) => errors,
         };
@@ -255,7 +250,7 @@ impl<'a> JoinState<'a> {
     }
 
     /// Asks the candidates to admit this board.
-    pub(super) async fn join_candidates(
+    async fn join_candidates(
         &self,
         candidates: Vec<Candidate>,
         identity: &mut TlsIdentity,
@@ -267,10 +262,19 @@ impl<'a> JoinState<'a> {
     }
 }
 
+/// Returns the hosts on this board's networks that claim by mDNS to be members.
+pub(super) async fn nearby() -> Vec<Candidate> {
+    let found = solder_mdns::browse(&mdns_source_addresses()).await.unwrap_or_else(|error| {
+        log::debug!("cannot search the local network by mDNS: {error}");
+        Vec::new()
+    });
+    found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect()
+}
+
 impl SearchErrors {
     /// Decides whether a failed search is worth another attempt. A *trust error* means that a host
     /// whose URL was given, not guessed, was reached but the join protocol failed with it.
-    fn into_attempt(self) -> Result<AttemptResult, JoinFailure> {
+    pub(super) fn into_attempt(self) -> Result<AttemptResult, JoinFailure> {
         // A trust error is fatal only if no other candidate could still admit this board.
         let no_other_errors = self.transient.is_empty() && self.untrusted_guesses.is_empty();
         if no_other_errors && let Some(error) = self.trust_error {

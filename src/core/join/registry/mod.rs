@@ -14,6 +14,7 @@ use solder_base::types::{
 };
 use solder_mvcc::store::RevRecord;
 
+use self::path::TTL_PATH;
 pub use self::path::{DiscoveryPath, SIZE_PATH, Token, find, is_id};
 
 /// The index of the size entry. The members' indexes follow it.
@@ -22,6 +23,7 @@ const SIZE_INDEX: u64 = 1;
 /// The cluster size and the registered members of a token, at one revision.
 pub struct Registry {
     size: String,
+    ttl: Option<String>,
     lease: LeaseId,
     /// In the order of registration.
     members: Vec<Registration>,
@@ -47,6 +49,8 @@ impl Registry {
     pub fn from_rows(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
         let size_row = rows.iter().find(|row| row.key == token.size_key())?;
         let size = String::from_utf8_lossy(&size_row.value).into_owned();
+        let ttl_row = rows.iter().find(|row| row.key == token.ttl_key());
+        let ttl = ttl_row.map(|row| String::from_utf8_lossy(&row.value).into_owned());
 
         let mut members = Vec::new();
         for row in rows {
@@ -57,7 +61,7 @@ impl Registry {
         }
         members.sort_by_key(|member| member.created);
 
-        Some(Registry { size, lease: size_row.lease, members, revision })
+        Some(Registry { size, ttl, lease: size_row.lease, members, revision })
     }
 
     /// The index of the newest member.
@@ -75,10 +79,14 @@ impl Registry {
         })
     }
 
-    /// Finds the entry for a member ID or for `_config/size`.
+    /// Finds the entry for a member ID or for a setting under `_config/`.
     pub fn node(&self, name: &str) -> Option<RegistryNode<'_>> {
         if name == SIZE_PATH {
             return Some(RegistryNode { name: SIZE_PATH, value: &self.size, index: SIZE_INDEX });
+        }
+        if name == TTL_PATH {
+            let value = self.ttl.as_ref()?;
+            return Some(RegistryNode { name: TTL_PATH, value, index: SIZE_INDEX });
         }
         self.members().find(|node| node.name == name)
     }

@@ -5,6 +5,7 @@
 //! /new
 //! /<token>, /<token>/                 /_etcd/registry/<token>/...
 //! /<token>/_config/size               /_etcd/registry/<token>/_config/size
+//! /<token>/_config/ttl                /_etcd/registry/<token>/_config/ttl
 //! /<token>/<id>                       /_etcd/registry/<token>/members/<id>
 //! ```
 //!
@@ -20,11 +21,16 @@ const ID_BYTES_MAX: usize = 64;
 /// The path of the cluster size, relative to the token.
 pub const SIZE_PATH: &str = "_config/size";
 
+/// The path of the lifetime in seconds, which tells the founder how long its cluster is to accept the
+/// token. It exists only if the lifetime is not the default.
+pub(super) const TTL_PATH: &str = "_config/ttl";
+
 /// A parsed discovery path.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DiscoveryPath {
     New,
-    /// A token and the path under it: empty (the token itself), `_config/size`, or a member ID.
+    /// A token and the path under it: empty (the token itself), a setting such as `_config/size`,
+    /// or a member ID.
     Token(Token, String),
 }
 
@@ -80,6 +86,10 @@ impl Token {
 
     pub fn size_key(&self) -> Bytes {
         format!("{}{SIZE_PATH}", self.key_prefix()).into_bytes().into()
+    }
+
+    pub fn ttl_key(&self) -> Bytes {
+        format!("{}{TTL_PATH}", self.key_prefix()).into_bytes().into()
     }
 
     pub fn member_key(&self, id: &str) -> Bytes {

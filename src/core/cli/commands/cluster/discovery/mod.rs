@@ -16,8 +16,7 @@ pub(crate) enum DiscoveryCommand {
     /// sent over the network, either by this command or by the boards. Members that run etcd 3.6 or
     /// older also accept the URL.
     ///
-    /// The service keeps the URL for 7 days, and the cluster accepts it for 7 days after the
-    /// initial boards have joined. You can list several hosts in the URL, as in
+    /// You can list several hosts in the URL, as in
     /// `http://10.0.0.1:2379,10.0.0.2/TOKEN`. Each host is a discovery service or a board of the
     /// cluster.
     ///

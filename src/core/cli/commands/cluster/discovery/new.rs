@@ -1,8 +1,11 @@
 //! `discovery new`: gets a token from the discovery service and appends a locally generated secret.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde::Serialize;
 use solder_base::input::url::{Address, UrlParts};
+use solder_base::input::{Rounding, ceil_seconds, format_duration};
 use solder_base::secret::random_secret;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
@@ -28,6 +31,10 @@ pub(crate) struct DiscoveryNewArgs {
     #[arg(long, default_value_t = 3, value_name = "N")]
     #[arg(value_parser = values::integer::<u8>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
     size: u8,
+    /// Expire the URL after this time. The service counts from now, and the cluster counts from when
+    /// its initial boards have joined. With 0, the URL never expires [default: 7d].
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    ttl: Option<Duration>,
 }
 
 /// The discovery URL that the service returned: `http://HOST[:PORT]/<token>`.
@@ -37,7 +44,10 @@ struct DiscoveryUrl {
 }
 
 pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult {
-    let body = session.client.request_text("POST", &format!("/new?size={}", args.size)).await?;
+    let ttl_s = args.ttl.map(ceil_seconds);
+    let ttl_parameter = ttl_s.map(|ttl_s| format!("&ttl={ttl_s}")).unwrap_or_default();
+    let path = format!("/new?size={}{ttl_parameter}", args.size);
+    let body = session.client.request_text("POST", &path).await?;
     let Some(mut url) = DiscoveryUrl::parse(&body) else {
         return Err(CliError::other(
             "the server did not return a discovery URL. It may not be Solder",
@@ -62,11 +72,12 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     }
 
     let size = args.size;
-    let days = limits::DISCOVERY_TTL_S / 86_400;
+    let expiry = match ttl_s.unwrap_or(limits::DISCOVERY_TTL_S) {
+        0 => "never expires".to_owned(),
+        ttl_s => format!("expires in {}", format_duration(ttl_s.unsigned_abs(), Rounding::Down)),
+    };
     let boards = if size == 1 { "board" } else { "boards" };
-    errln!(
-        "Run `solder serve --discovery 'URL'` on {size} {boards}. The URL expires in {days} days."
-    );
+    errln!("Run `solder serve --discovery 'URL'` on {size} {boards}. The URL {expiry}.");
     errln!(
         "Anyone with the URL can join the cluster. The part after the # is a secret that was \
          generated on this machine and never sent."
