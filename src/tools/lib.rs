@@ -13,7 +13,6 @@ mod demo;
 mod export;
 mod history;
 mod mirror;
-mod problem;
 mod queue;
 mod render;
 

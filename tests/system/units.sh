@@ -55,7 +55,6 @@ on "$hall" solder invite --role replica 2>/dev/null | on "$shed" solder join >/d
 run "$hall" 'solder user add root:secret && solder user grant-role root root' >/dev/null
 
 say "-- a program gets exactly the stored value through an EnvironmentFile"
-awk '$0 == "{# app.env.j2 #}" { on = 1 } /^```$/ { on = 0 } on' docs/use/templates.md | write /root/app.env.j2
 # shellcheck disable=SC1003,SC2016 # the values are meant literally
 values=(
     '' "it's" '"quoted"' "'single'" 'a\b\\c\n' 'ends with \' '$HOME ${HOME} $$' '%h %% 100%' '#hash ;semi' '`id` $(id)'
@@ -65,8 +64,8 @@ values=(
 for value in "${values[@]}"; do
     printf %s "$value" | write /root/expected
     on "$shed" solder put app/password -- "$value" >/dev/null
-    run "$shed" 'solder render /root/app.env.j2 /root/app.env --once --strict 2>/dev/null
-        systemd-run --quiet --wait --pipe --property EnvironmentFile=/root/app.env printenv --null APP_PASSWORD >/root/actual
+    run "$shed" 'solder render --env app/ /root/app.env --once 2>/dev/null
+        systemd-run --quiet --wait --pipe --property EnvironmentFile=/root/app.env printenv --null PASSWORD >/root/actual
         { cat /root/expected; printf "\0"; } | cmp - /root/actual'
 done
 

@@ -143,6 +143,9 @@ codes! {
              `sudo systemctl start solder-backup`",
         BACKUP_OVERDUE = "backup-overdue":
             "on that board, run `sudo systemctl start solder-backup.timer solder-backup`",
+        MIRROR_SILENT = "mirror-silent":
+            "check the mirror's service and its link. If the mirror is retired, delete its key \
+             under `solder/mirror/`",
         OTHER_DATA_DIR = "other-data-dir":
             "to use the other data, start Solder with --data-dir and that directory. Otherwise \
              move that directory away",

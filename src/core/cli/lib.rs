@@ -49,6 +49,7 @@ use self::commands::client;
 pub use self::commands::cluster::snapshot::reject_stdin;
 pub use self::commands::cluster::status::status_totals;
 use self::commands::cluster::{backup, discovery, join, login, restore};
+pub use self::commands::keys::get::is_serializable;
 pub use self::commands::keys::put::read_value;
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 pub use self::commands::server::check_config::print_new_warnings;

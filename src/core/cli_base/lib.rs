@@ -7,11 +7,13 @@
 pub mod terminal;
 
 pub mod backoff;
+pub mod board;
 pub mod child;
 pub mod error;
 mod error_code;
 pub mod error_format;
 pub mod go;
+pub mod problem;
 pub mod progress;
 pub mod store;
 pub mod systemd;

@@ -17,6 +17,7 @@ pub const UNKNOWN: u32 = 2;
 pub const DEADLINE_EXCEEDED: u32 = 4;
 pub const PERMISSION_DENIED: u32 = 7;
 pub const RESOURCE_EXHAUSTED: u32 = 8;
+pub const FAILED_PRECONDITION: u32 = 9;
 
 /// A request to read `range` at `revision`, where 0 means the newest revision.
 pub fn range_at(range: KeyRange, revision: i64) -> RangeRequest {

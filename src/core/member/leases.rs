@@ -112,6 +112,11 @@ impl LeaseHandle<'_> {
         Ok(None)
     }
 
+    /// Whether the lease exists in this member's copy of the store. This needs no quorum.
+    pub fn exists_locally(self, id: LeaseId) -> bool {
+        self.member.engine.leases().local_time_to_live(id).is_some()
+    }
+
     /// All leases that this member knows. As in etcd, this needs no quorum.
     pub async fn list(self) -> Result<Vec<LeaseId>, Error> {
         // Read the ids first, so that the lease of a concurrently written hidden key is not

@@ -67,6 +67,9 @@ pub(super) struct Checkpoint {
     /// The target revisions between the mirror's writes. Other clients wrote the keys with these
     /// revisions, so the mirror must not delete them.
     pub(super) foreign: Vec<RevisionSpan>,
+    /// The lease that shows that the mirror is running (see `presence`). `--once` has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lease: Option<i64>,
     /// The mod revision of the checkpoint key when it was last read or written, or 0 if the key
     /// does not exist.
     #[serde(skip)]

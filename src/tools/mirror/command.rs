@@ -7,6 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use solder_base::secret::Secret;
 use solder_base::tls::{self, Trust};
+use solder_base::types::TASK_ERRORS_PREFIX;
 use solder_cli::{
     ClientNeeds, Endpoints, Format, GlobalArgs, LongRunning, Output, Report, Session, os_bytes,
     prompt,
@@ -17,7 +18,6 @@ use solder_client::rpc::AuthenticateRequest;
 use solder_device_logic::DEVICES;
 
 use crate::mirror::{self, ExistingKeys, MirrorEvent, MirrorOptions, MirrorReport, Remote};
-use crate::problem::problems_prefix;
 
 #[derive(Args)]
 pub(crate) struct MirrorArgs {
@@ -46,7 +46,7 @@ pub(crate) struct MirrorArgs {
 impl MirrorArgs {
     pub(crate) fn needs(&self) -> ClientNeeds {
         let prefix = self.prefix.as_ref().map(os_bytes).unwrap_or_default();
-        let mut writable = vec![problems_prefix()];
+        let mut writable = vec![TASK_ERRORS_PREFIX.to_owned()];
         if !self.to {
             writable.push(writable_prefix(&prefix));
         }

@@ -16,6 +16,7 @@
 //!   or with two mirrors running.
 //! - `identity` recognizes a cluster, and `topology` finds other mirrors of the same keys.
 //! - `leases` copies leases for `--once`, and `order` keeps the order of their keys.
+//! - `presence` lets the target notice a mirror that has gone silent.
 //! - `remote` connects to the other cluster, and `route` holds the clients of both clusters.
 //!
 //! The *source* is the cluster that is read, and the *target* is the cluster that is written. The
@@ -30,6 +31,7 @@ mod leases;
 mod legacy;
 mod order;
 mod preflight;
+mod presence;
 mod remote;
 mod report;
 mod route;
@@ -43,6 +45,7 @@ use futures_lite::future::or;
 use solder_base::types::reserved::MIRROR_PREFIX;
 use solder_base::types::{Bytes, KeyRange, TASK_ERRORS_PREFIX};
 use solder_cli_base::backoff::{Backoff, RECONNECT};
+use solder_cli_base::problem::ProblemReporter;
 use solder_cli_base::{CliError, CliResult, ErrorCode, child, go};
 use solder_client::client::{Client, Options};
 use solder_program_runner::alert::ALERTS;
@@ -55,7 +58,6 @@ pub(crate) use self::remote::Remote;
 pub(crate) use self::report::{MirrorEvent, MirrorReport};
 use self::route::{MirrorError, MirrorResult, OnSide, Route, Side};
 use self::writer::{BatchWriter, Counts};
-use crate::problem::ProblemReporter;
 
 /// The attempt limit for `--once`. The backoff delays add up to about half a minute.
 const ATTEMPTS_MAX: u32 = 15;
@@ -190,12 +192,22 @@ impl Mirror<'_> {
     async fn attempt(&self) -> MirrorResult {
         let route = self.connect().await?;
         let should_warn = !self.has_started.get();
-        let Start { checkpoint, is_new } =
+        let Start { mut checkpoint, is_new } =
             preflight::check(&route, self.existing.get(), should_warn).await?;
 
+        let lease = match checkpoint.lease {
+            _ if self.options.once => None,
+            Some(lease) => Some(lease),
+            None => Some(presence::grant(&route.target).await?),
+        };
+        let is_lease_changed = checkpoint.lease != lease;
+        checkpoint.lease = lease;
+
         let mut writer = BatchWriter::new(&route, checkpoint, self.options.once, &self.counts);
-        if is_new {
+        if is_new || is_lease_changed {
             writer.save().await?;
+        }
+        if is_new {
             // Check again, because a mirror in the opposite direction may have started at the same
             // moment.
             preflight::check(&route, ExistingKeys::Refuse, false).await?;
@@ -203,11 +215,9 @@ impl Mirror<'_> {
         self.existing.set(ExistingKeys::Refuse);
         self.has_started.set(true);
 
-        if self.options.once {
-            self.copy_once(&route, &mut writer).await
-        } else {
-            self.copy_continuously(&route, &mut writer).await
-        }
+        let Some(lease) = lease else { return self.copy_once(&route, &mut writer).await };
+        let copying = self.copy_continuously(&route, &mut writer);
+        or(copying, presence::keep_alive(&route.target, lease)).await
     }
 
     async fn copy_continuously(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {

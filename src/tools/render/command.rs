@@ -5,19 +5,29 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use solder_cli::{ClientNeeds, Format, LongRunning, Output, Report, Session, values};
+use solder_cli::{
+    ClientNeeds, Format, LongRunning, Output, Report, Session, is_serializable, values,
+};
 use solder_cli_base::{CliError, CliResult};
 
-use crate::problem::problems_prefix;
-use crate::render::{self, OutputFile, ReloadCommands, RenderReport, Template};
+use crate::render::{self, OutputFile, ReloadCommands, RenderReport, Source, Template};
 
 #[derive(Args)]
 pub(crate) struct RenderArgs {
     /// The Jinja template file. It can use get("key"), keys("prefix/"), services("name") and self.
+    /// With --env, a prefix instead.
     template: PathBuf,
     /// The file to write. A symbolic link is followed. A new file is private, unless everyone can read
     /// the template. With '-', print the output once and exit.
     file: PathBuf,
+    /// Write the keys under a prefix as a systemd EnvironmentFile, without a template. With the
+    /// prefix app/, the key app/db/host becomes the variable DB_HOST.
+    #[arg(long)]
+    env: bool,
+    /// Read consistency: linearizable (l) or serializable (s). A serializable read works without a
+    /// quorum, but may be out of date.
+    #[arg(long, value_name = "l|s", default_value = "l")]
+    consistency: String,
     /// Validate the new file with this shell command. If the command contains {}, Solder replaces
     /// {} with the new file's path, and runs the command before replacing the old file.
     #[arg(long, value_name = "COMMAND")]
@@ -56,20 +66,28 @@ pub(crate) struct RenderArgs {
 impl RenderArgs {
     pub(crate) fn needs(&self) -> ClientNeeds {
         let name = format!("render {}", self.file.display());
-        LongRunning::new(name).with_unit_token(vec![problems_prefix()]).into()
+        LongRunning::new(name).with_reporting_token().into()
     }
 }
 
 pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
-    let RenderArgs { template, file, strict, in_place, once, splay, .. } = args;
-    let template = Template { path: template, is_strict: strict, client: &session.client };
+    let RenderArgs { file, in_place, once, splay, .. } = args;
+    let source = if args.env {
+        let prefix = args.template.to_string_lossy();
+        Source::Environment { prefix: format!("{}/", prefix.trim_suffix('/')) }
+    } else {
+        Source::Jinja { path: args.template, is_strict: args.strict }
+    };
+    let is_serializable = is_serializable(&args.consistency)?;
+    let template = Template { source, client: &session.client, is_serializable };
 
     if file == Path::new("-") || file == Path::new("/dev/stdout") {
         let text = render::text(&template).await?;
         Output::stdout().bytes(&text);
         return Ok(());
     }
-    if is_same_file(&file, &template.path) {
+    let template_path = template.source.path();
+    if template_path.is_some_and(|path| is_same_file(&file, path)) {
         return Err(CliError::usage(
             "the output file would overwrite the template. Choose another file",
         ));
@@ -77,7 +95,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
 
     let RenderArgs { check, reload, min_interval, time_limit, .. } = args;
     let commands = ReloadCommands { check, reload, min_interval, time_limit };
-    let target = OutputFile::new(file, template.path.clone(), commands, in_place);
+    let target = OutputFile::new(file, template_path.map(Path::to_owned), commands, in_place);
     if once {
         let report = render::write_once(&template, &target, splay).await?;
         return session.printer().print_change(&report, report.written);

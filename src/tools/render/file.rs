@@ -37,7 +37,7 @@ pub(crate) struct ReloadCommands {
 pub(crate) struct OutputFile {
     pub(super) path: PathBuf,
     /// Decides who may read a new file.
-    template: PathBuf,
+    template: Option<PathBuf>,
     pub(super) commands: ReloadCommands,
     in_place: bool,
     /// The earliest time for the next change that `--min-interval` allows.
@@ -47,7 +47,7 @@ pub(crate) struct OutputFile {
 impl OutputFile {
     pub(crate) fn new(
         path: PathBuf,
-        template: PathBuf,
+        template: Option<PathBuf>,
         commands: ReloadCommands,
         in_place: bool,
     ) -> OutputFile {
@@ -155,7 +155,7 @@ impl OutputFile {
         needs_reload: &mut bool,
     ) -> CliResult {
         let unwritable = |error: io::Error| self.write_error(&error);
-        let new_file_mode = new_mode::choose(&self.template, locked.path());
+        let new_file_mode = new_mode::choose(self.template.as_deref(), locked.path());
         locked.prepare(text, new_file_mode).map_err(unwritable)?;
 
         // A check with `{}` is given the path of the new text, so it runs before the swap. Any

@@ -19,9 +19,6 @@ const PREVIEW_CHARS: usize = 40;
 const HOSTNAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Linux starts no program with a variable of 128 KiB, including its name.
-const VARIABLE_BYTES_MAX: usize = 127 << 10;
-
 /// Matches the nesting limit of the JSON parser.
 const DEPTH_MAX: usize = 128;
 
@@ -101,18 +98,10 @@ pub(super) fn add(jinja: &mut Environment<'_>, context: &RenderContext) {
 
 fn to_systemd_env(value: &Value, context: &RenderContext) -> Result<String, Error> {
     let text = require_defined(value)?.to_string();
-    let problem = match quote::systemd_env(&text) {
-        Ok(quoted) if text.len() <= VARIABLE_BYTES_MAX => return Ok(quoted),
-        Ok(_) => format!("is longer than {} KiB", VARIABLE_BYTES_MAX >> 10),
-        Err(rejected) => format!("contains the character U+{:04X}", u32::from(rejected)),
-    };
-
-    // The value may be a password, so the message does not show it.
-    let origin = context.reader().origin_of(&text).unwrap_or_else(|| "the value".to_owned());
-    Err(template_error(format!(
-        "{origin} {problem}, so an EnvironmentFile cannot hold it. Change the value, or render it \
-         to a file of its own"
-    )))
+    quote::systemd_env(&text).map_err(|error| {
+        let origin = context.reader().origin_of(&text).unwrap_or_else(|| "the value".to_owned());
+        template_error(format!("{origin} {error}"))
+    })
 }
 
 /// Adds the filter for a format that cannot hold every character. `quote` returns such a character

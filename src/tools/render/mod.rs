@@ -2,7 +2,8 @@
 //! that uses it.
 //!
 //! 1. `template` renders the text from the keys at one revision. Its `functions` get keys from the
-//!    `reader`, and its `filters` validate and `quote` them.
+//!    `reader`, and its `filters` validate and `quote` them. With `--env`, `environment` takes
+//!    the place of a template file.
 //! 2. `missing` and `lines` reject output that lacks a key or has injected lines.
 //! 3. If the text differs from the file, `file` replaces the file, and runs the check and reload
 //!    commands with `shell`. If a command fails, the old file is restored.
@@ -10,6 +11,7 @@
 
 mod attributes;
 pub(crate) mod command;
+mod environment;
 mod file;
 mod filters;
 mod functions;
@@ -34,12 +36,12 @@ use futures_lite::future::or;
 use sd_notify::NotifyState;
 use serde::Serialize;
 use solder_cli_base::backoff::jitter;
+use solder_cli_base::problem::ProblemReporter;
 use solder_cli_base::{CliResult, child};
 
 pub(crate) use self::file::{OutputFile, ReloadCommands};
 use self::render_loop::RenderLoop;
-pub(crate) use self::template::Template;
-use crate::problem::ProblemReporter;
+pub(crate) use self::template::{Source, Template};
 
 /// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the
 /// file forever.

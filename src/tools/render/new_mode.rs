@@ -18,10 +18,15 @@ const PUBLIC: u32 = 0o644;
 const ALL_READ: u32 = 0o044;
 const ALL_SEARCH: u32 = 0o011;
 
-/// Returns the mode, before the umask, for a new file at `output`.
-pub(super) fn choose(template: &Path, output: &Path) -> u32 {
+/// Returns the mode, before the umask, for a new file at `output`. Without a template, the file
+/// is private.
+pub(super) fn choose(template: Option<&Path>, output: &Path) -> u32 {
     // A template from a pipe has no real path, and counts as private.
-    if is_public(template, output).unwrap_or(false) { PUBLIC } else { PRIVATE }
+    if template.is_some_and(|template| is_public(template, output).unwrap_or(false)) {
+        PUBLIC
+    } else {
+        PRIVATE
+    }
 }
 
 /// Whether everyone who can reach `output` can read the template.

@@ -44,16 +44,29 @@ pub(super) fn systemd(text: &str) -> Result<String, char> {
     Ok(serde_json::Value::from(escaped).to_string())
 }
 
+/// Linux starts no program with a variable of 128 KiB, including its name.
+const VARIABLE_BYTES_MAX: usize = 127 << 10;
+
+/// Why an `EnvironmentFile` cannot hold a value. The message continues a sentence that names the
+/// value. It does not show the value, which may be a password.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}, so an EnvironmentFile cannot hold it. Change the value, or render it to a file of its own"
+)]
+pub(super) struct EnvValueError(String);
+
 /// The value of a variable in systemd's `EnvironmentFile=`. That format has no escape for a line
 /// break, but keeps one between quotes. Unlike a unit file, it does not expand `%`.
-///
-/// The error is a character that the format forbids. systemd would reject the whole file, or drop
-/// the variable.
-pub(super) fn systemd_env(text: &str) -> Result<String, char> {
+pub(super) fn systemd_env(text: &str) -> Result<String, EnvValueError> {
+    if text.len() > VARIABLE_BYTES_MAX {
+        return Err(EnvValueError(format!("is longer than {} KiB", VARIABLE_BYTES_MAX >> 10)));
+    }
+
     let mut quoted = String::from('"');
     for char in text.chars() {
+        // systemd would reject the whole file, or drop the variable.
         if char == '\0' || char == '\u{feff}' || is_noncharacter(char) {
-            return Err(char);
+            return Err(EnvValueError(format!("contains the character U+{:04X}", u32::from(char))));
         }
         if matches!(char, '"' | '\\' | '$' | '`') {
             quoted.push('\\');

@@ -9,6 +9,7 @@ use solder_base::types::{Bytes, KeyRange};
 use solder_cli_base::go;
 use solder_cli_base::store::{RangeCursor, range_at};
 use solder_client::client::{Client, ClientError};
+use solder_client::rpc::RangeRequest;
 
 /// Limits the data that a template reads. All of it is held in memory, along with the output.
 const BYTES_MAX: usize = 16 << 20;
@@ -76,6 +77,8 @@ impl ReadSet {
 /// Fetches data for one render, and caches it so that nothing is requested twice.
 pub(super) struct KeyReader {
     client: Client,
+    /// Read the board's own copy, which needs no quorum.
+    is_serializable: bool,
     values: BTreeMap<Bytes, Bytes>,
     /// The estimated memory use of `values`.
     bytes: usize,
@@ -85,9 +88,10 @@ pub(super) struct KeyReader {
 }
 
 impl KeyReader {
-    pub(super) fn new(client: Client) -> KeyReader {
+    pub(super) fn new(client: Client, is_serializable: bool) -> KeyReader {
         KeyReader {
             client,
+            is_serializable,
             values: BTreeMap::new(),
             bytes: 0,
             self_info: None,
@@ -175,7 +179,10 @@ impl KeyReader {
             return Err(ReadError::TooManyRanges);
         }
 
-        let request = range_at(range.clone(), self.reads.revision);
+        let request = RangeRequest {
+            serializable: self.is_serializable,
+            ..range_at(range.clone(), self.reads.revision)
+        };
         let mut cursor = RangeCursor::new(&self.client, request);
         loop {
             let kv = match block_on(cursor.next()) {

@@ -15,6 +15,7 @@ use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
 use solder_cli_base::backoff::{Backoff, RECONNECT, RERUN, jitter};
+use solder_cli_base::problem::ProblemReporter;
 use solder_cli_base::store::{self, ChangeStream};
 use solder_cli_base::{CliResult, child};
 use solder_client::client::{Client, ClientError};
@@ -23,7 +24,6 @@ use super::RenderReport;
 use super::file::OutputFile;
 use super::reader::ReadSet;
 use super::template::{Rendered, Template};
-use crate::problem::ProblemReporter;
 
 /// Debounce time. Changes that are closer together than this are combined, for at most
 /// `DEBOUNCE_MAX`.
@@ -88,7 +88,7 @@ impl<'a> RenderLoop<'a> {
         let mut signals = child::stop_signals()?;
         let mut printed_warnings = BTreeSet::new();
         loop {
-            let modified = modified_at(&self.template.path);
+            let modified = modified_at(self.template.source.path());
             let Rendered { text, reads } = self.template.render().await;
             reads.print_warnings(&printed_warnings);
             printed_warnings.clone_from(&reads.warnings);
@@ -125,7 +125,7 @@ impl<'a> RenderLoop<'a> {
     ) {
         let retry_at = self.failed.as_ref().map(|failed| failed.retry_at);
         let timers = or(sleep_until(Some(deadline)), sleep_until(retry_at));
-        let local_event = or(timers, wait_for_edit(&self.template.path, template_modified));
+        let local_event = or(timers, wait_for_edit(self.template.source.path(), template_modified));
 
         // All boards see a changed key at the same moment, so only that needs the random delay.
         let watch = wait_for_keys(self.template.client, reads);
@@ -216,11 +216,11 @@ async fn watch_until_settled(client: &Client, reads: &ReadSet) -> Result<(), Cli
     }
 }
 
-fn modified_at(template: &Path) -> Option<SystemTime> {
-    fs::metadata(template).and_then(|metadata| metadata.modified()).ok()
+fn modified_at(template: Option<&Path>) -> Option<SystemTime> {
+    fs::metadata(template?).and_then(|metadata| metadata.modified()).ok()
 }
 
-async fn wait_for_edit(template: &Path, before: Option<SystemTime>) {
+async fn wait_for_edit(template: Option<&Path>, before: Option<SystemTime>) {
     while modified_at(template) == before {
         Timer::after(TEMPLATE_POLL).await;
     }

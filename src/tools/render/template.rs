@@ -17,7 +17,7 @@ use super::filters::{self, BYTE_ORDER_MARK, require_defined};
 use super::functions::RenderContext;
 use super::lines::Violation;
 use super::reader::{KeyReader, ReadSet};
-use super::{line_filters, missing};
+use super::{environment, line_filters, missing};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on
 /// the smallest board.
@@ -49,28 +49,62 @@ impl Rendered {
     }
 }
 
-/// A template file, with the cluster whose keys it reads.
-pub(crate) struct Template<'a> {
-    pub(crate) path: PathBuf,
-    /// Reject a stored value with several lines even if it stands alone on its line.
-    pub(crate) is_strict: bool,
-    pub(crate) client: &'a Client,
+/// What decides the text of the output.
+#[derive(Clone)]
+pub(crate) enum Source {
+    /// With `is_strict`, a stored value with several lines is rejected even if it stands alone on
+    /// its line.
+    Jinja { path: PathBuf, is_strict: bool },
+    /// The keys under the prefix, as environment variables.
+    Environment { prefix: String },
 }
 
-impl Template<'_> {
-    /// Reads the file and renders it with the current keys.
-    pub(super) async fn render(&self) -> Rendered {
-        let path = self.path.clone();
-        let is_strict = self.is_strict;
-        let options = self.client.options().clone();
-        unblock(move || render_blocking(&path, is_strict, Client::new(options))).await
+impl Source {
+    pub(crate) fn path(&self) -> Option<&Path> {
+        match self {
+            Source::Jinja { path, .. } => Some(path),
+            Source::Environment { .. } => None,
+        }
+    }
+
+    fn name(&self) -> String {
+        match self {
+            Source::Jinja { path, .. } => path.display().to_string(),
+            Source::Environment { prefix } => format!("--env {}", go::quote(prefix.as_bytes())),
+        }
     }
 }
 
-fn render_blocking(path: &Path, is_strict: bool, client: Client) -> Rendered {
-    let context = RenderContext::new(KeyReader::new(client.for_bulk_transfers()));
-    let mut text =
-        read_source(path).and_then(|source| render_checked(&source, is_strict, &context));
+/// A source, with the cluster whose keys it reads.
+pub(crate) struct Template<'a> {
+    pub(crate) source: Source,
+    pub(crate) client: &'a Client,
+    /// Read the board's own copy, which needs no quorum.
+    pub(crate) is_serializable: bool,
+}
+
+impl Template<'_> {
+    /// Renders the source with the current keys.
+    pub(super) async fn render(&self) -> Rendered {
+        let source = self.source.clone();
+        let is_serializable = self.is_serializable;
+        let options = self.client.options().clone();
+        unblock(move || {
+            let client = Client::new(options).for_bulk_transfers();
+            render_blocking(&source, KeyReader::new(client, is_serializable))
+        })
+        .await
+    }
+}
+
+fn render_blocking(source: &Source, reader: KeyReader) -> Rendered {
+    let context = RenderContext::new(reader);
+    let mut text = match source {
+        Source::Jinja { path, is_strict } => {
+            read_source(path).and_then(|template| render_checked(&template, *is_strict, &context))
+        }
+        Source::Environment { prefix } => environment::render(prefix, &mut context.reader()),
+    };
     let reads = mem::take(&mut context.reader().reads);
 
     // A default in the template must not hide that a read has failed.
@@ -82,7 +116,7 @@ fn render_blocking(path: &Path, is_strict: bool, client: Client) -> Rendered {
 
     let text = text.map_err(|error| {
         let code = reads.error.as_ref().map_or(error.code(), ErrorCode::of_request);
-        CliError::other(format!("{}: {error}", path.display())).with_code(code)
+        CliError::other(format!("{}: {error}", source.name())).with_code(code)
     });
     Rendered { text, reads }
 }
@@ -115,7 +149,7 @@ fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> C
 }
 
 fn render_once(template: &str, context: &RenderContext) -> Result<String, Error> {
-    let jinja = environment(context)?;
+    let jinja = engine(context)?;
     let mut output = BoundedBuffer { bytes: Vec::new() };
     jinja.template_from_str(template)?.render_captured_to((), &mut output)?;
 
@@ -128,7 +162,7 @@ fn render_once(template: &str, context: &RenderContext) -> Result<String, Error>
 }
 
 /// Sets up the template engine with Solder's functions and filters.
-fn environment(context: &RenderContext) -> Result<Environment<'static>, Error> {
+fn engine(context: &RenderContext) -> Result<Environment<'static>, Error> {
     // Whitespace is handled as in Ansible.
     let syntax = SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?;
     let mut jinja = Environment::new();

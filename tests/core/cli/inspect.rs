@@ -4,7 +4,7 @@
 //! as `no-quorum`.
 
 use serde_json::Value;
-use test_support::Cli;
+use test_support::{Cli, wait};
 
 /// Returns the current revision of the store.
 #[track_caller]
@@ -23,6 +23,21 @@ pub(crate) fn status(cli: &Cli) -> Value {
 pub(crate) fn find_condition<'a>(status: &'a Value, code: &str) -> Option<&'a Value> {
     let conditions = status["conditions"].as_array()?;
     conditions.iter().find(|condition| condition["code"] == code)
+}
+
+/// Waits until `solder status` reports a condition with this code, and returns the condition.
+#[track_caller]
+pub(crate) fn wait_for_status_condition(cli: &Cli, code: &str) -> Value {
+    wait::until_ok(wait::TIMEOUT, || {
+        let status = status(cli);
+        find_condition(&status, code).cloned().ok_or(status)
+    })
+}
+
+/// Waits until `solder status` reports no condition with this code.
+#[track_caller]
+pub(crate) fn wait_for_end_of_condition(cli: &Cli, code: &str) {
+    wait::until(&format!("{code} has ended"), || status_condition_details(cli, code).is_none());
 }
 
 /// Returns the details of the condition with this code, if `solder status` reports it. Unlike

@@ -31,6 +31,14 @@ fn units_depend_on_no_other_unit() {
     }
 }
 
+/// Standard error goes where standard output goes, unless the unit says otherwise.
+#[test]
+fn the_examples_log_their_errors() {
+    for name in ["lamp.service", "app-update.service"] {
+        assert_contains(&read_unit(name), "StandardOutput=null\nStandardError=journal\n");
+    }
+}
+
 /// That target waits for DHCP. The drop-ins and the units that they name could also wait for it.
 #[test]
 fn the_server_does_not_wait_for_the_network_to_be_online() {

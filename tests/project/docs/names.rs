@@ -31,6 +31,7 @@ const OTHER_PROGRAMS: &[&str] = &[
     "Start etcd with",
     "from etcd's",
     "docker ",
+    "dpkg ",
     "dpkg-divert ",
     "podman ",
     "openapi-python-client ",

@@ -5,16 +5,17 @@
 //! changes. It stores a *checkpoint* at the target, from which the next run replays the changes
 //! that it has missed. The tests mirror the prefix `s/`, and run the command at the target.
 
-use serde_json::json;
-use test_support::wait::{self, TIMEOUT};
-use test_support::{Server, assert_contains, assert_fields, golden};
+use serde_json::{Value, json};
+use test_support::{Server, assert_contains, assert_fields, golden, wait};
 
 use super::{
-    Batch, NO_LEASE, compact_history, mirror_once_with_flags, mirrored_keys, spawn_mirror,
-    wait_for_event,
+    Batch, NO_LEASE, client_url, compact_history, mirror_once_with_flags, mirrored_keys,
+    spawn_mirror, wait_for_event,
 };
 use crate::cli::access::{create_token_for_prefix, start_kitchen_board};
-use crate::cli::inspect::{find_condition, line_containing, status};
+use crate::cli::inspect::{
+    line_containing, status_condition_details, wait_for_end_of_condition, wait_for_status_condition,
+};
 
 #[track_caller]
 fn wait_for_value(server: &Server, key: &str, value: &str) {
@@ -109,11 +110,39 @@ fn the_status_of_the_target_reports_a_lost_source() {
 
     source.kill();
 
-    let condition = wait::until_ok(TIMEOUT, || {
-        let status = status(&target.cli());
-        find_condition(&status, "task-failed").cloned().ok_or(status)
-    });
+    let condition = wait_for_status_condition(&target.cli(), "task-failed");
     assert_contains(condition["details"].as_str().unwrap(), "mirror of \"s/\"");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_status_of_the_target_reports_a_silent_mirror() {
+    let source = Server::new().started();
+    let target = Server::new().started();
+    let push = format!("mirror {} --to --prefix=s/ -w json", client_url(&target));
+    let start_mirror = || {
+        let mirror = source.cli().spawn(&push);
+        wait_for_event(&mirror, "synced");
+        wait_for_end_of_condition(&target.cli(), "mirror-silent");
+        mirror
+    };
+    // This saves waiting for the lease to expire.
+    let expire_lease = || {
+        let checkpoint = target.client().get(b"solder/mirror/s/").unwrap().kvs.remove(0).value;
+        let checkpoint: Value = serde_json::from_slice(&checkpoint).unwrap();
+        target.cli().ok(format!("lease revoke {:x}", checkpoint["lease"].as_i64().unwrap()));
+    };
+
+    for _ in 0..2 {
+        drop(start_mirror());
+        expire_lease();
+        let condition = wait_for_status_condition(&target.cli(), "mirror-silent");
+        assert_eq!(condition["subject"], r#"mirror of "s/""#);
+    }
+
+    // Nobody expects a mirror back after its last copy.
+    source.cli().ok(format!("{push} --once"));
+    assert_eq!(status_condition_details(&target.cli(), "mirror-silent"), None);
 }
 
 #[test]

@@ -166,9 +166,7 @@ fn template_name(template: &str) -> &str {
 #[test]
 #[ignore = "slow"]
 fn malformed_data_never_changes_the_structure_of_the_examples() {
-    let mut templates = templates_in_manual();
-    // An environment file can hold all of these values. `tests/system/units.sh` tests its template.
-    templates.retain(|template| template_name(template) != "app.env");
+    let templates = templates_in_manual();
     assert_eq!(templates.len(), 3);
     let fixture = RenderFixture::new();
     let seed_count = random::env_number("ROUNDS").unwrap_or(20);

@@ -1,6 +1,7 @@
 //! `solder render TEMPLATE OUTPUT`, which fills a Jinja template with keys and services, and keeps
 //! the output file up to date. `tests/system/render.sh` tests it with real programs and power cuts.
 
+mod environment;
 mod manual;
 mod output_file;
 mod templates;

@@ -14,7 +14,9 @@ use test_support::{assert_contains, require, wait};
 
 use super::RenderFixture;
 use crate::cli::helpers::wait_for_stderr;
-use crate::cli::inspect::status_condition_details;
+use crate::cli::inspect::{
+    status_condition_details, wait_for_end_of_condition, wait_for_status_condition,
+};
 
 /// Renders `out` for a fake program. A reload copies `out` to `loaded`, or fails if the file
 /// `broken` exists.
@@ -59,13 +61,13 @@ fn a_failed_reload_is_rolled_back_reported_and_retried() {
         let details = status_condition_details(&cli, "task-failed").unwrap_or_default();
         details.contains("(exit status 3): no socket") && cli.run("status").code == Some(1)
     });
+    // The report has the board's name, because boards from one image share a host name.
+    assert_eq!(wait_for_status_condition(&cli, "task-failed")["subject"], "on kitchen");
     wait_for_file(&fixture, "out", "80");
 
     fs::remove_file(fixture.path("broken")).unwrap();
     wait_for_file(&fixture, "loaded", "81");
-    wait::until("the condition has ended", || {
-        status_condition_details(&cli, "task-failed").is_none()
-    });
+    wait_for_end_of_condition(&cli, "task-failed");
 
     assert!(render.terminate().is_success());
     // The command has left no temporary files in the directory.

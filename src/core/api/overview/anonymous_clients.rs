@@ -14,7 +14,7 @@ use serde_json::json;
 use solder_auth::{Need, RunningCommand, UNIT_SCHEME};
 use solder_base::blocking::unblock;
 use solder_base::signal::join_all;
-use solder_base::system::{host_name, is_own_address};
+use solder_base::system::is_own_address;
 use solder_http::{Exchange, Requester};
 
 use crate::Api;
@@ -116,7 +116,7 @@ pub(crate) async fn locked_out_commands(api: &Api) -> Vec<TaskFailure> {
             "`solder {task}` has no credential, and authentication is enabled. Restart it with \
              --user or SOLDER_USER"
         );
-        TaskFailure { host: host_name(), task, reason }
+        TaskFailure { host: api.member.name(), task, reason }
     };
     describe_anonymous(running_commands(api).await).map(failure).collect()
 }

@@ -20,6 +20,7 @@ pub mod boards;
 mod collect;
 pub mod key_conditions;
 pub mod metrics;
+mod mirrors;
 pub mod stored;
 
 use std::cell::RefCell;

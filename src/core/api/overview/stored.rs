@@ -6,7 +6,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STATUS_INCOMPLETE;
 use solder_mvcc::store::RecordRef;
 
-use super::anonymous_clients;
+use super::{anonymous_clients, mirrors};
 use crate::Api;
 use crate::auth::Caller;
 use crate::status::{ClusterStatus, ReadMode, TaskFailure};
@@ -26,6 +26,7 @@ pub(super) async fn read_parts(
     let failures = task_failures(api).await?;
     if may_read_task_failures(api, caller).await {
         status.task_failures = Some(failures);
+        status.conditions.extend(mirrors::silent(api).await?);
     }
 
     for part in &mut status.parts {
@@ -94,7 +95,7 @@ pub async fn task_failures(api: &Api) -> Result<Vec<TaskFailure>, Error> {
     Ok(failures)
 }
 
-/// A failure's key ends in `HOST/TASK`, and its value is the reason.
+/// A failure's key ends in `BOARD/TASK`, and its value is the reason.
 fn parse_task_failure(row: &RecordRef<'_>) -> TaskFailure {
     let name = String::from_utf8_lossy(&row.key[TASK_ERRORS_PREFIX.len()..]);
     let (host, task) = name.split_once('/').unwrap_or((&name, ""));

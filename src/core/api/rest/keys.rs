@@ -6,6 +6,7 @@
 //! - `GET /kv/a` returns the value, or 404 if there is none. `ETag` is the key's mod revision.
 //! - `GET /kv/a/?prefix` returns one JSON line for each key with this prefix (see `ndjson`), in
 //!   order of keys.
+//! - `GET /kv/a?serializable`, with or without `prefix`, reads this board's copy and needs no quorum.
 //! - `GET /kv/a?watch` and `?watch&prefix` stream server-sent events (see `watch`). With `&now`,
 //!   the current values come first.
 //! - `PUT /kv/a` stores the body. `ETag` is its revision. Without a quorum, the status is 202 if
@@ -70,9 +71,7 @@ pub(crate) async fn handle(
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     let result = match exchange.method() {
-        "GET" | "HEAD" | "PUT" | "DELETE" if api.member.rejects_clients() => {
-            Err(Error::IsLearner.into())
-        }
+        "PUT" | "DELETE" if api.member.rejects_clients() => Err(Error::IsLearner.into()),
         "GET" | "HEAD" => get(api, caller, path, exchange).await,
         "PUT" => put(api, caller, path, exchange).await,
         "DELETE" => delete(api, caller, path, exchange).await,
@@ -91,12 +90,21 @@ fn key_range(key: Bytes, is_prefix: bool) -> KeyRange {
 }
 
 async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::parse_strict(exchange.query(), &["prefix", "watch", "now", "rev"])?;
+    let query =
+        query::parse_strict(exchange.query(), &["prefix", "watch", "now", "rev", "serializable"])?;
+    let serializable = query.flag("serializable")?;
+    if api.member.rejects_clients() && !serializable {
+        return Err(Error::IsLearner.into());
+    }
+
     let is_prefix = query.flag("prefix")?;
     let range = key_range(decode_key(path)?, is_prefix);
     api.require(caller, Need::Read(range.clone())).await?;
 
     if query.flag("watch")? {
+        if serializable {
+            return Err(bad_request("serializable does not work with watch. Use watch&now").into());
+        }
         return watch::serve(api, range, Start::from_request(&query, exchange)?, exchange).await;
     }
 
@@ -106,17 +114,21 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
         }
     }
     if is_prefix {
-        listing::send_lines(api, range, exchange).await
+        listing::send_lines(api, range, serializable, exchange).await
     } else {
-        get_value(api, range, exchange).await
+        get_value(api, range, serializable, exchange).await
     }
 }
 
-async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn get_value(
+    api: &Api,
+    range: KeyRange,
+    serializable: bool,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let stale = StaleKeys::read(api, &range).await;
     let request = RangeRequest { range, ..RangeRequest::default() };
     store::check_range(&request)?;
-    let serializable = false;
     let mut reader = api.member.range(request, serializable).await?;
     let slice = reader.next().await?;
 

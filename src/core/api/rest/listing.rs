@@ -37,11 +37,11 @@ const LINES: ListingFormat = ListingFormat {
 pub(super) async fn send_lines(
     api: &Api,
     range: KeyRange,
+    serializable: bool,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     let stale = StaleKeys::read(api, &range).await;
     let request = RangeRequest { range, ..RangeRequest::default() };
-    let serializable = false;
     let reader = api.member.range(request, serializable).await?;
 
     let rest = match LINES.send_rows(reader, &stale, exchange).await {

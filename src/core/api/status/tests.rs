@@ -159,7 +159,7 @@ const HARMLESS: &str = "
     config-invalid config-suspect reload-failed under-voltage services-file-damaged
     local-name-taken status-incomplete key-invalid no-failover timeouts-below-profile
     lazytime-off device-throttled rules-not-combined output-overridden outputs-kept
-    restart-needed service-drained local-names-limited key-ignored";
+    restart-needed service-drained local-names-limited key-ignored mirror-silent";
 
 #[test]
 fn every_condition_has_a_known_effect_on_stopping_a_board() {

@@ -87,8 +87,12 @@ pub type JobParser = fn(command: &str, file: &Path) -> Option<Vec<(String, OsStr
 pub(super) fn of_job(command: &str, file: &Path, parse: JobParser) -> Option<JobFiles> {
     let dir = file.parent()?;
     let mut files = JobFiles::default();
-    for (id, value) in parse(command, file)? {
+    let arguments = parse(command, file)?;
+    let has_prefix = arguments.iter().any(|(id, value)| id == "env" && value == "true");
+    for (id, value) in arguments {
         match id.as_str() {
+            // With --env, this argument is a prefix of keys, even if it looks like a path.
+            "template" if has_prefix => {}
             "template" => files.inputs.push(dir.join(value)),
             "file" => files.output = Some(dir.join(value)),
             "check" => files.inputs.extend(of_command(value.to_str()?)),

@@ -54,8 +54,12 @@ table! {
 /// prefix has the same rights on that key.
 pub const MIRROR_PREFIX: &str = "solder/mirror/";
 
-/// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as
-/// `solder render`.
+/// The position is JSON, and its field `lease` names a lease that the mirror renews. The TTL
+/// outlasts a restart of the mirror or of a Wi-Fi link.
+pub const MIRROR_LEASE_TTL_S: i64 = 60;
+
+/// The key `solder/trouble/BOARD/TASK` holds the current error of a long-running command such as
+/// `solder render`. A machine that is not a board uses its host name.
 pub const TASK_ERRORS_PREFIX: &str = "solder/trouble/";
 
 /// Starts every name under `ACCESS_PREFIX` that is not a client's token. A board's own token has

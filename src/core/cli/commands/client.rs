@@ -147,7 +147,7 @@ impl ClientCommand {
             ClientCommand::Defrag(args) if args.data_dir.is_some() => ClientNeeds::NO_SERVER,
             // Whoever writes to its standard input chooses the keys.
             ClientCommand::Watch(args) if args.interactive => LongRunning::new("watch").into(),
-            ClientCommand::Watch(_) => LongRunning::new("watch").with_unit_token(Vec::new()).into(),
+            ClientCommand::Watch(_) => LongRunning::new("watch").with_reporting_token().into(),
             ClientCommand::Lock(_) => LongRunning::new("lock").into(),
             ClientCommand::Elect(_) => LongRunning::new("elect").into(),
             _ => ClientNeeds::SERVER,

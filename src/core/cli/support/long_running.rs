@@ -10,7 +10,8 @@ use std::path::Path;
 use std::process;
 
 use solder_auth::{RunningCommand, Scope, issue_unit_token};
-use solder_base::system::{host_name, is_own_address};
+use solder_base::types::TASK_ERRORS_PREFIX;
+use solder_cli_base::board;
 use solder_client::client::{Client, Endpoint, Options};
 
 use super::systemd::{OwnUnit, RUNTIME_DIR};
@@ -40,6 +41,11 @@ impl LongRunning {
         LongRunning { scope: Some(scope), ..self }
     }
 
+    /// Lets the command as a service read all keys, and report its problem.
+    pub fn with_reporting_token(self) -> LongRunning {
+        self.with_unit_token(vec![TASK_ERRORS_PREFIX.to_owned()])
+    }
+
     /// Gives `client` the unit token, if there is one, and announces the command.
     pub fn start(self, client: &mut Client) -> Announcement {
         let endpoints = &client.options().endpoints;
@@ -60,8 +66,7 @@ impl LongRunning {
             has_credential = true;
         }
 
-        let origin = unit.map_or_else(|| format!("process {}", process::id()), |unit| unit.name);
-        let description = format!("{} ({origin})", self.name);
+        let description = describe(&self.name);
         // The command works without the announcement.
         let socket = local_server.and_then(|server| {
             RunningCommand { server, has_credential, description }.announce().ok()
@@ -70,13 +75,17 @@ impl LongRunning {
     }
 }
 
-/// Returns the endpoint's address if it is on this board. A command must start without a name
-/// server, so only this board's own names are resolved.
+/// Adds this command's unit or process to its name, so that a user can find it.
+pub(crate) fn describe(name: &str) -> String {
+    match OwnUnit::find_as_main() {
+        Some(unit) => format!("{name} ({})", unit.name),
+        None => format!("{name} (process {})", process::id()),
+    }
+}
+
+/// Returns the endpoint's address if it is on this board.
 fn local_address(endpoint: &Endpoint) -> Option<SocketAddr> {
-    let name = endpoint.name();
-    let is_local =
-        name == "localhost" || name == host_name() || name.parse().is_ok_and(is_own_address);
-    if !is_local {
+    if endpoint.socket_path().is_some() || !board::is_local(endpoint) {
         return None;
     }
 

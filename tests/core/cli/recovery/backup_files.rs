@@ -86,6 +86,20 @@ fn a_public_rendered_file_stays_public() {
 }
 
 #[test]
+fn the_prefix_of_an_environment_file_is_not_a_file_to_save() {
+    let hall = start_board("hall");
+    let unrelated = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+    fs::create_dir(hall.path("render")).unwrap();
+    hall.write("render/app", &format!("--env {} ../app.env", unrelated.display()));
+    let backup = save_backup_with_flags(&hall, "backup", "--full");
+
+    fs::remove_file(&unrelated).unwrap();
+    restore_backup(&hall, &backup);
+
+    assert!(!unrelated.exists());
+}
+
+#[test]
 fn a_rendered_file_and_its_directory_stay_private() {
     let hall = start_board("hall");
     let mode = |name| fs::metadata(hall.path(name)).unwrap().permissions().mode() & 0o777;

@@ -3,6 +3,8 @@
 
 mod commands;
 mod recovery;
+mod reports;
+mod rollout;
 
 use test_support::{Cli, Process};
 

@@ -19,6 +19,9 @@ pub(super) fn add_paths(paths: &mut Value) {
 fn get_key() -> Value {
     let parameters = [
         query_flag("prefix").doc("Selects all keys that start with `key`."),
+        query_flag("serializable").doc(
+            "Without `watch`: reads the board's own copy, which needs no quorum and may be out of date.",
+        ),
         query_flag("watch").doc("Streams changes as server-sent events."),
         query_flag("now").doc(
             "With `watch`: sends the current values first, and then every later change. A client \

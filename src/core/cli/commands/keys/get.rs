@@ -96,15 +96,7 @@ impl GetArgs {
         }
 
         let (sort_order, sort_target) = parse_sort(&self.order, &self.sort_by)?;
-        let serializable = match input::unquote(&self.consistency).to_ascii_lowercase().as_str() {
-            "l" | "linearizable" => false,
-            "s" | "serializable" => true,
-            other => {
-                let message =
-                    format!("unknown consistency flag {}. Use l or s", go::quote(other.as_bytes()));
-                return Err(CliError::new(Status::BadFeature, message));
-            }
-        };
+        let serializable = is_serializable(&self.consistency)?;
 
         let flags = RangeFlags { prefix: self.prefix, from_key: self.from_key };
         let keys = key_range("get", &self.key, &self.range_end, flags)?;
@@ -123,6 +115,19 @@ impl GetArgs {
             min_create_revision: self.min_create_rev,
             max_create_revision: self.max_create_rev,
         })
+    }
+}
+
+/// Parses the value of `--consistency`.
+pub fn is_serializable(consistency: &str) -> CliResult<bool> {
+    match input::unquote(consistency).to_ascii_lowercase().as_str() {
+        "l" | "linearizable" => Ok(false),
+        "s" | "serializable" => Ok(true),
+        other => {
+            let message =
+                format!("unknown consistency flag {}. Use l or s", go::quote(other.as_bytes()));
+            Err(CliError::new(Status::BadFeature, message))
+        }
     }
 }
 

@@ -1,15 +1,20 @@
 //! Runs the user's command for watch events, with an optional random delay and retries.
+//!
+//! If the watch outlives a failed command, `solder status` shows the failure until a run has
+//! succeeded and no retry is left.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, ExitStatus};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
-use solder_base::types::Bytes;
+use solder_base::types::{Bytes, TASK_ERRORS_PREFIX};
+use solder_cli_base::problem::ProblemReporter;
 use solder_client::rpc::{Event, WatchResponse};
 
 use super::shutdown;
@@ -27,6 +32,7 @@ pub(super) struct Hook {
     pending: Option<Invocation>,
     /// The scheduled retries, one for each key whose newest event made the command fail.
     retries: BTreeMap<Bytes, Invocation>,
+    problem: Option<Rc<ProblemReporter>>,
 }
 
 /// The environment variables of the command.
@@ -53,6 +59,8 @@ struct Invocation {
     key: Bytes,
     variables: HookEnv,
     backoff: Backoff,
+    /// How the last attempt has failed, for `solder status`.
+    failure: Option<String>,
 }
 
 impl Invocation {
@@ -67,7 +75,11 @@ impl Hook {
         splay: Option<Duration>,
         on_failure: OnFailure,
     ) -> Hook {
-        Hook { command, splay, on_failure, pending: None, retries: BTreeMap::new() }
+        Hook { command, splay, on_failure, pending: None, retries: BTreeMap::new(), problem: None }
+    }
+
+    pub(super) fn reporting_to(self, problem: Rc<ProblemReporter>) -> Hook {
+        Hook { problem: Some(problem), ..self }
     }
 
     /// Waits for `receive`, which must be cancel-safe. Meanwhile runs the delayed commands and
@@ -101,8 +113,8 @@ impl Hook {
                 Some(pending) => pending.due,
                 None => Instant::now() + jitter(self.splay),
             };
-            let run =
-                Invocation { due, key, variables: variables(revision, event), backoff: RERUN };
+            let variables = variables(revision, event);
+            let run = Invocation { due, key, variables, backoff: RERUN, failure: None };
 
             if self.splay.is_some() {
                 // One run covers all earlier changes.
@@ -145,12 +157,25 @@ impl Hook {
 
     /// Runs the command and applies `on_failure`. A command that cannot be started always ends the
     /// watch.
-    async fn execute(&mut self, run: Invocation) -> CliResult {
+    async fn execute(&mut self, mut run: Invocation) -> CliResult {
         let (problem, on_failure) = match run_command(&self.command, &run.variables).await {
-            Ok(status) if status.success() => return Ok(()),
+            Ok(status) if status.success() => {
+                run.failure = None;
+                self.report(&run);
+                return Ok(());
+            }
             Ok(status) => (go::exit_status(status), self.on_failure),
             Err(error) => (go::reason(&error), OnFailure::Exit),
         };
+
+        if on_failure != OnFailure::Exit {
+            // The command's arguments may contain a password.
+            let program = go::quote(&os_bytes(&self.command[0]));
+            let key = go::quote(&run.key);
+            run.failure =
+                Some(format!("the command {program} failed for the key {key} ({problem})"));
+            self.report(&run);
+        }
 
         let words: Vec<String> =
             self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
@@ -164,6 +189,20 @@ impl Hook {
         let error =
             CliError::other(message).with_code(ErrorCode::CommandFailed).json_only().print();
         if on_failure == OnFailure::Exit { Err(error) } else { Ok(()) }
+    }
+
+    /// Publishes the failure of the first key that has one, now that `run` has ended. A failure for
+    /// the key of a report is left out, because reporting it would run the command again.
+    fn report(&self, run: &Invocation) {
+        let Some(problem) = &self.problem else { return };
+        let is_report = |run: &Invocation| run.key.starts_with(TASK_ERRORS_PREFIX.as_bytes());
+        if is_report(run) {
+            return;
+        }
+
+        let waiting = self.retries.values().find(|waiting| !is_report(waiting));
+        let failed = waiting.into_iter().chain([run]).filter(|run| run.failure.is_some());
+        problem.replace(failed.min_by_key(|run| &run.key).and_then(|run| run.failure.clone()));
     }
 
     /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.

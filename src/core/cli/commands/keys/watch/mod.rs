@@ -6,15 +6,19 @@ mod interactive;
 mod shutdown;
 
 use std::ffi::OsString;
+use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
+use futures_lite::future::or;
 use solder_base::types::{AuthError, KeyRange};
+use solder_cli_base::problem::ProblemReporter;
 use solder_client::client::Watch;
 use solder_client::internal::ErrorKind;
 use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 
 use self::hook::{Hook, OnFailure};
+use crate::support::long_running;
 use crate::{
     CliError, CliResult, ErrorCode, Response, Session, Status, error_format, go, os_bytes,
     print_notice, store, values,
@@ -66,6 +70,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "command")]
     splay: Option<Duration>,
     /// Retry a failed command with backoff, until it succeeds or its key has a newer value.
+    /// Meanwhile, `solder status` shows the failure.
     #[arg(long, requires = "command", conflicts_with_all = ["interactive", "once"])]
     retry: bool,
     /// With --now, continue after a failed command instead of retrying it.
@@ -97,19 +102,34 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
         _ => OnFailure::Retry,
     };
 
-    let hook = Hook::new(args.basic.command, args.splay, on_failure);
-    if args.now {
-        return initial_sync::run(request, hook, args.once, session).await;
-    }
+    let task = long_running::describe(&format!("watch {}", request.key.escape_ascii()));
+    let problem = Rc::new(ProblemReporter::new(&task));
+    let hook = Hook::new(args.basic.command, args.splay, on_failure).reporting_to(problem.clone());
+    let watching = async {
+        if args.now {
+            initial_sync::run(request, hook, args.once, session).await
+        } else {
+            watch_changes(request, hook, args.once, session).await
+        }
+    };
+    or(watching, problem.publish(&session.client)).await
+}
 
-    let events_max = if args.once { 1 } else { usize::MAX };
+/// Runs until the watch is canceled, or until the first change if `once` is set.
+async fn watch_changes(
+    request: WatchCreateRequest,
+    hook: Hook,
+    once: bool,
+    session: &Session,
+) -> CliResult {
+    let events_max = if once { 1 } else { usize::MAX };
     let mut watcher = Watcher { watch: session.client.watch(request), hook, events_max };
     loop {
         let response = watcher.step(session).await?;
         if response.canceled {
             return Err(canceled_error(&response));
         }
-        if args.once && !response.events.is_empty() {
+        if once && !response.events.is_empty() {
             return watcher.hook.finish().await;
         }
     }
