@@ -100,6 +100,7 @@ static OUTLINE: Outline = Outline {
         ("Keys", &["history", "export", "import"]),
         ("Built on keys", &["render", "queue", "mirror"]),
     ],
+    everyday_flags: &[("render", &["env", "check", "reload", "strict", "once"])],
     examples: include_str!("examples.txt"),
     ..Outline::EMPTY
 };
