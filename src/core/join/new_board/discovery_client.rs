@@ -65,6 +65,11 @@ pub(super) enum DiscoveryError {
     )]
     InvalidSize { token: String, size: String },
     #[error(
+        "the discovery token has the invalid lifetime {text:?}. Create a new token with `solder \
+         discovery new`"
+    )]
+    InvalidTtl { text: String },
+    #[error(
         "the discovery service at {hosts} does not know the token {token}. The token has expired, \
          or the URL belongs to another service. Create a new URL with `solder discovery new`, or \
          with `solder invite` on a member of the cluster"
@@ -143,12 +148,23 @@ impl<'a> DiscoveryClient<'a> {
         // The request goes to the host that has just listed the registrations, because another
         // host's "not found" would say nothing about this token.
         let host = slice::from_ref(&self.hosts[self.last_host.get()]);
-        let response =
-            DiscoveryClient::new(host, self.url).request("GET", "/_config/ttl", "").await?;
+        let service = DiscoveryClient::new(host, self.url);
+        let response = service.request("GET", "/_config/ttl", "").await?;
 
-        let stored = self.parse_node(&response).ok().and_then(|node| node.value.parse().ok());
-        let valid = stored.filter(|ttl_s| (0..=limits::LEASE_TTL_MAX_S).contains(ttl_s));
-        Ok(valid.unwrap_or(limits::DISCOVERY_TTL_S))
+        let text = match service.parse_node(&response) {
+            Ok(node) => node.value,
+            Err(DiscoveryError::UnknownToken { .. }) => {
+                // The key is also missing if a short-lived token has just expired.
+                service.size().await?;
+                return Ok(limits::DISCOVERY_TTL_S);
+            }
+            Err(error) => return Err(error),
+        };
+
+        match text.parse() {
+            Ok(ttl_s @ 0..=limits::LEASE_TTL_MAX_S) => Ok(ttl_s),
+            _ => Err(DiscoveryError::InvalidTtl { text }),
+        }
     }
 
     /// Registers this board. Returns false if the id is registered already.
