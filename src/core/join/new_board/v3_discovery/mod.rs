@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The result replaces `--initial-cluster`, and nothing else. Unlike a discovery URL, the token is no
-//! credential, and the members get no keys. `roster` decides who founds the cluster.
+//! credential, and the members get no keys. `roster` selects the founders.
 
 mod roster;
 

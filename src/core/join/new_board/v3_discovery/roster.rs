@@ -1,4 +1,4 @@
-//! Decides who founds a cluster, from the keys of a v3 discovery token. The founders are the first
+//! Selects a cluster's founders from the keys of a v3 discovery token. The founders are the first
 //! members to register, so every member arrives at the same list.
 
 use solder_base::types::{Bytes, NodeId};

@@ -200,9 +200,10 @@ impl Hook {
             return;
         }
 
-        let waiting = self.retries.values().find(|waiting| !is_report(waiting));
-        let failed = waiting.into_iter().chain([run]).filter(|run| run.failure.is_some());
-        problem.replace(failed.min_by_key(|run| &run.key).and_then(|run| run.failure.clone()));
+        let first_retry = self.retries.values().find(|retry| !is_report(retry));
+        let failed_run = run.failure.is_some().then_some(run);
+        let first_failed = first_retry.into_iter().chain(failed_run).min_by_key(|run| &run.key);
+        problem.replace(first_failed.and_then(|run| run.failure.clone()));
     }
 
     /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.

@@ -70,7 +70,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "command")]
     splay: Option<Duration>,
     /// Retry a failed command with backoff, until it succeeds or its key has a newer value.
-    /// Meanwhile, `solder status` shows the failure.
+    /// Until then, `solder status` shows the failure.
     #[arg(long, requires = "command", conflicts_with_all = ["interactive", "once"])]
     retry: bool,
     /// With --now, continue after a failed command instead of retrying it.
